@@ -36,7 +36,6 @@ class CallSite:
 
     Attributes:
         has_decided: Whether the call has decided the work.
-        call: The call, while it can have an intent without a result.
     """
 
     def __init__(self, gate: WriteGate, function: object = None) -> None:
@@ -45,7 +44,7 @@ class CallSite:
         self._is_task_recorded = graph_runs.watch_task(gate, function)
         self._was_recorded = False
         self.has_decided = False
-        self.call: Call | None = None
+        self._call: Call | None = None
         self._find_step: FindStep | None = None
         self._is_provisional = False
 
@@ -91,6 +90,14 @@ class CallSite:
         if origin and (self._outer or self._is_task_recorded):
             self._gate.failure_watchers.append(watch)
 
+    def track(self, call: Call) -> Call:
+        """Remember a call that is about to begin. Return it, marked if it is already owed."""
+        self._call = call
+        if self.lacks_provisional_step():
+            self._gate.backlog[self._waive] = call.caller.name
+            self._is_provisional = True
+        return call._replace(is_owed=self._is_provisional)
+
     def release(self) -> None:
         """Note that the call has an outcome, or that its caller has gone on without one."""
         self._gate.backlog.pop(self._store_owed_step, None)
@@ -99,23 +106,27 @@ class CallSite:
     def release_cancelled_call(self) -> None:
         """Also waive its step now, or a crash at any later time would stop the work."""
         self.release()
-        if self.call and self._was_recorded:
+        if self._call and self._was_recorded:
             self._gate.session.submit(self.update_provisional_step)  # the backlog repeats it
 
     def release_finished_call(self) -> None:
         """Note that the call has a result, so that it leaves nothing to waive."""
-        self.call = None
+        self._call = None
         self.release()
         self._gate.backlog.pop(self._waive, None)
 
-    def is_owed_after_crash(self) -> bool:
+    def lacks_provisional_step(self) -> bool:
+        """Return whether a crash would let the next attempt skip the call unnoticed."""
+        return not self._is_provisional and self._is_owed_after_crash()
+
+    def _is_owed_after_crash(self) -> bool:
         """Return whether the work needs the call's intent, but a retry can skip the call."""
-        return self.call is not None and self.is_recorded() and self._find_step is not None
+        return self._call is not None and self.is_recorded() and self._find_step is not None
 
     def update_provisional_step(self, session: Session) -> None:
-        """Make the stored step agree with `is_owed_after_crash`."""
-        call = self.call
-        if call is None or self.is_owed_after_crash() == self._is_provisional:
+        """Owe or waive the step, unless it is already as a crash should leave it."""
+        call = self._call
+        if call is None or self._is_owed_after_crash() == self._is_provisional:
             return
         if self._is_provisional:
             store.waive(session, call)
@@ -161,21 +172,29 @@ class CallSite:
 
     def _store_owed_step(self, session: Session) -> None:
         if (find_step := self._find_step) and self.is_recorded() and (step := find_step()):
-            caller = caller_of(self._gate)
-            scope = read_scope(session, caller.name)
-            store.owe(session, protocol.new_call(caller, scope, step, repeat=False))
+            store.owe(session, self._call or self._new_call(session, step))
         self.release()
+
+    def _new_call(self, session: Session, step: str) -> Call:
+        caller = caller_of(self._gate)
+        return protocol.new_call(caller, read_scope(session, caller.name), step, repeat=False)
 
     def _waive(self, session: Session) -> None:
         self._store_owed_step(session)  # first, or a crash in between would lose the step
-        if call := self.call:
+        if call := self._call:
             store.waive(session, call)
 
 
 def list_skippable_sites(gate: WriteGate) -> list[CallSite]:
     """Return the sites to update before a result or a checkpoint lets a retry skip their calls."""
     sites = (each.site for each in gate.calls.list_running())
-    return [site for site in sites if site and site.is_owed_after_crash()]
+    return [site for site in sites if site and site.lacks_provisional_step()]
+
+
+def owe_provisionally(session: Session, sites: list[CallSite]) -> None:
+    """Store the steps of the sites that `list_skippable_sites` has returned."""
+    for site in sites:
+        site.update_provisional_step(session)
 
 
 def unawaited_error(subject: str) -> TypeError:

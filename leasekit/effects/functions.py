@@ -13,7 +13,13 @@ from typing import Any, NamedTuple, TypeVar
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
-from leasekit.effects.call_site import CallSite, caller_of, list_skippable_sites, unawaited_error
+from leasekit.effects.call_site import (
+    CallSite,
+    caller_of,
+    list_skippable_sites,
+    owe_provisionally,
+    unawaited_error,
+)
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
@@ -160,7 +166,11 @@ class FunctionCall(ActiveCall):
             self._step, self._similar_step = self._steps.earlier.find(self._step, arguments)
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
             if not arguments or user is None or user in self.list_ancestors():
-                raise protocol.reused_step_error(self._step)
+                error = protocol.reused_step_error(self._step)
+                # For a sub-agent's model call, a framework would pass it to the outer model.
+                if self.may_repeat and self._steps.tools:
+                    self.decide(error)
+                raise error
             await self.sleep(POLL_SECONDS)
             await self._admit()
         effect = await self._perform()
@@ -183,7 +193,7 @@ class FunctionCall(ActiveCall):
             steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
         repeat = use.repeat and not self._similar_step
         call = protocol.new_call(caller_of(self._gate), steps.scope, self._step, repeat=repeat)
-        call = self.site.call = call._replace(arguments=use.arguments)
+        call = self.site.track(call._replace(arguments=use.arguments))
         confirm = partial(self._confirm, use.check) if use.check else None
         if task := graph_tasks.find_task(use.function):
             await steps.load(self)
@@ -255,6 +265,7 @@ class FunctionCall(ActiveCall):
             await self._save_positions(error)
             raise
         await self._save_positions(None)
+        self.has_result = result is not None
         return result
 
     async def _save_positions(self, error: Exception | None) -> None:
@@ -287,13 +298,12 @@ class FunctionCall(ActiveCall):
 
     def _run_and_owe(self, operation: Callable[[Session], _Result], session: Session) -> _Result:
         """Store provisional steps after this call's intent, and before its outcome."""
-        if self.has_result:
-            for site in list_skippable_sites(self._gate) if self.has_children else ():
-                site.update_provisional_step(session)
-        elif self._has_started:
+        if self.has_result and self.has_children:
+            owe_provisionally(session, list_skippable_sites(self._gate))
+        if self._has_started and not self.has_result:
             self.site.update_provisional_step(session)
         result = operation(session)
-        if not self._has_started:
+        if not self._has_started:  # its caller can have been recorded meanwhile
             self.site.update_provisional_step(session)
         return result
 

@@ -61,11 +61,12 @@ def begin(session: Session, call: Call) -> Effect:
 
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Try to record the result of an intent, and return a row with the result that stands."""
-    transition = partial(transitions.record, intent=intent, result=result)
+    own = intent._replace(may_repeat=call.may_repeat) if intent.call_id == call.id else intent
+    transition = partial(transitions.record, intent=own, result=result)
     effect = _update_expected(session, call, intent, transition)
     if effect and (effect.key, effect.state) == (intent.key, "done"):
         return effect
-    return intent.with_result(result)  # the job was forgotten during the call
+    return own.with_result(result)  # the job was forgotten during the call
 
 
 def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> None:

@@ -13,6 +13,7 @@ from leasekit.lease.calls import Phase
 from leases import LeaseLost
 
 DECISIONS: Final = Retry, GiveUp, EffectUnknown, EffectResultUnavailable, LeaseLost
+OVERDUE_ADVICE: Final = ", because it was overdue; a longer `limit` or grace period lets it finish"
 BACKGROUND_WARNING: Final = (
     "the tool %s has finished after the call or the node around it was recorded; a crash in "
     "between would make the next attempt skip it, so let that one wait if the work needs it"
@@ -74,7 +75,8 @@ class ToolCall(FunctionCall):
             raise
         except BaseException as error:
             if self._has_started and not self._use.repeat:
-                self.decide(RuntimeError(f"step {self._step!r} was ended by {error!r}"))
+                advice = OVERDUE_ADVICE if self.calls.phase >= Phase.HALTED else ""
+                self.decide(RuntimeError(f"step {self._step!r} was ended by {error!r}{advice}"))
             elif self._is_awaited:  # and overdue, unless the cancellation releases it
                 self.site.require(lambda: self._step)
             raise

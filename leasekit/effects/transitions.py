@@ -16,7 +16,8 @@ A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdr
 `resolve` and `withdraw` leave an owed step open, but without a call, so that `begin` can start one.
 `owe_provisionally` applies to a running call, in case its attempt crashes, and `waive` undoes that.
 
-`begin`, `owe` and `waive` are fenced. The others state facts, so any worker can apply them.
+`begin` and `waive` are fenced, and so is `owe` unless its call has the open intent. The others
+state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
@@ -37,7 +38,7 @@ from leases import Lease, LeaseRow, SinkRow
 
 OPERATOR_CALL_ID: Final = "operator"  # marks a result that `resolve` supplied
 OWED_ERROR: Final = (
-    "no result, and a retry can skip it, because the call or the node around it is recorded; "
+    "no result yet, and a retry can skip it, because the call or the node around it is recorded; "
     "see `leases status NAME`"
 )
 
@@ -64,6 +65,7 @@ class Call(NamedTuple):
     id: str  # random; identifies the intent that this call commits
     may_repeat: bool
     arguments: Arguments | None = None  # of a tool
+    is_owed: bool = False  # whether its intent is provisionally owed from the start
 
 
 class TypedResult(JobResult):
@@ -212,7 +214,7 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
             refused = effect._replace(may_repeat=False, was_reported=was_reported)
             return stored._replace(effect=refused)
         intent = intent._replace(first_open_attempt=effect.first_open_attempt)
-    return stored._replace(effect=intent)
+    return stored._replace(effect=intent.as_owed(is_provisional=True) if call.is_owed else intent)
 
 
 def _new_intent(effect: Effect | None, call: Call) -> Effect:
@@ -280,7 +282,9 @@ def withdraw(
 def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     """Keep the work from finishing until a step that has no result is called again."""
     effect = stored.effect
-    if not _is_latest(stored, call.caller) or (effect and effect.state == "done"):
+    if not (_is_latest(stored, call.caller) or _holds_up_work(stored, call)):
+        return stored
+    if effect and effect.state == "done":
         return stored
     if effect is None or effect.state != "open":
         effect = _new_intent(effect, call)._replace(binding=_binding_of(effect)).without_call()
@@ -290,9 +294,9 @@ def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
 def owe_provisionally(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     """Make the open intent of a call owed, so that it stays so if its attempt ends abruptly."""
     effect = stored.effect
-    if effect is None or not effect.is_open_intent_of(call) or _is_done(stored):
+    if effect is None or not _holds_up_work(stored, call):
         return stored
-    if _binding_of(effect).is_owed:
+    if call.may_repeat and _binding_of(effect).is_owed:  # `waive` would undo that
         return stored
     return stored._replace(effect=effect.as_owed(is_provisional=True))
 
@@ -302,16 +306,24 @@ def waive(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     effect = stored.effect
     if effect is None or effect.call_id != call.id or not effect.is_provisional():
         return stored
-    # An unknown outcome stops the work anyway, and `resolve --again` must then lead to a call.
-    if not _is_latest(stored, call.caller) or (effect.has_open_call() and not call.may_repeat):
+    if not _is_latest(stored, call.caller):
         return stored
+    # An unknown outcome stops the work anyway, and `resolve --again` must then lead to a call.
+    is_unknown = effect.has_open_call() and not call.may_repeat
     waived = effect._replace(
         state="cleared" if effect.lacks_call() else "open",
         may_repeat=call.may_repeat,
         result_error=None if effect.result_error == OWED_ERROR else effect.result_error,
-        binding=_binding_of(effect)._replace(is_owed=False, is_provisional=False),
+        binding=_binding_of(effect)._replace(is_owed=is_unknown, is_provisional=False),
     )
-    return _update_job(stored._replace(effect=waived), now, job_transitions.reopen)
+    new = stored._replace(effect=waived)
+    return new if is_unknown else _update_job(new, now, job_transitions.reopen)
+
+
+def _holds_up_work(stored: StepRecord, call: Call) -> bool:
+    """Return whether the call has the open intent, in work that is not done."""
+    effect = stored.effect
+    return effect is not None and effect.is_open_intent_of(call) and not _is_done(stored)
 
 
 def _is_done(stored: StepRecord) -> bool:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from leasekit.blocks.held import Held, gate_of
-from leasekit.effects.call_site import list_skippable_sites
+from leasekit.effects.call_site import list_skippable_sites, owe_provisionally
 from leasekit.langgraph.savers import KnownSaver
 from leasekit.lease.calls import ActiveCall
 from leasekit.lease.protected_task import ProtectedTask
@@ -48,9 +48,9 @@ class FencedAccess:
 
         async def write() -> Any:
             on_admission()
-            for site in list_skippable_sites(self._gate):
-                update = site.update_provisional_step
-                await self._gate.call_database(update, is_async=self.saver.is_async)
+            if sites := list_skippable_sites(self._gate):
+                owe = partial(owe_provisionally, sites=sites)
+                await self._gate.call_database(owe, is_async=self.saver.is_async)
             return await self._write(method, needs_snapshot)
 
         await self.seal()

@@ -75,9 +75,10 @@ class ActiveCall:
         entered_tick: When its function or `check` was called. Infinity unless that is running.
         failure: The first decision of a call that is nested in it.
         commit_checks: Each can keep its result from being recorded, as for a lost commit.
-        has_result: Whether its function has returned a value that will be recorded.
+        has_result: Whether its function or `check` has returned a value that will be recorded.
         site: Where an effect or a tool was called; see `leasekit.effects.call_site`.
         task_step: Its place in a LangGraph task; see `leasekit.effects.graph_tasks`.
+        started_at: When it began to run, by `time.monotonic`.
         thread_id: Where it runs. None until it does.
         loop: The event loop on which it runs.
         cancel: Cancels its task, if this library has created that.
@@ -99,6 +100,7 @@ class ActiveCall:
         self.has_result = False
         self.site: Any = None
         self.task_step: Any = None
+        self.started_at = math.inf
         self.thread_id: int | None = None
         self.loop: AbstractEventLoop | None = None
         self.cancel: Callable[[], object] | None = None
@@ -118,6 +120,7 @@ class ActiveCall:
             import asyncio  # slow to import
 
             self.loop = asyncio.get_running_loop()
+        self.started_at = time.monotonic()
         self.thread_id = threading.get_ident()
         self.calls.active[self] = None
         try:
@@ -234,11 +237,17 @@ class Calls:
         return [call for call in self.active.copy() if call.thread_id is not None]
 
     def is_overdue(self, waiting_since: float) -> bool:
-        """Return whether `limit` or the grace period has passed or, without those, one `ttl`."""
-        deadline = min(self.limit_at, self.stop_at())
-        if deadline == math.inf:
-            deadline = waiting_since + self._ttl_seconds
-        return time.monotonic() >= deadline
+        """Return whether `limit` or the grace period has passed or, without those, one `ttl`.
+
+        Work that is ending then halts, but a nested call that has started gets its own `ttl`.
+        """
+        now, deadline = time.monotonic(), min(self.limit_at, self.stop_at())
+        if deadline < math.inf:
+            return now >= deadline
+        if self.phase > Phase.RUNNING and now >= waiting_since + self._ttl_seconds:
+            self.advance(Phase.HALTED)
+            waiting_since = max([waiting_since, *(call.started_at for call in self.list_running())])
+        return now >= waiting_since + self._ttl_seconds
 
     def note_failure(self, error: BaseException | None) -> None:
         """Keep anything that happens during the wait from replacing the work's own error."""

@@ -37,7 +37,8 @@ class StepStatus(_StepFields):
         attempt: The number of its latest call, from 1, which `resolve` requires.
         result: The recorded result, decoded from JSON, or `None`.
         error: How its latest call failed, or why its result was not stored. Otherwise `None`.
-        repeat: Whether it was last used with `repeat=True`.
+        repeat: Whether it was last used with `repeat=True`, unless it is open and a retry can skip
+            it.
         supplied: Whether the result came from `resolve`, which can then correct it.
         conflict: Whether the latest attempt has called the step's tool with other arguments, and
             `resolve` has not accepted that. It is not part of the tuple.

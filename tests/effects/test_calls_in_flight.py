@@ -331,6 +331,34 @@ class CallsInFlightTest(EffectTestCase):
             self.assert_ended("unknown", "open", name=name)
             self.assertEqual(self.job(name).reason, "own reason")
 
+    def test_nested_call_that_starts_during_the_wait_gets_its_own_ttl(self):
+        async def agent(held):
+            async def send(key):
+                has_started.set()
+                await asyncio.sleep(1.4)
+
+            @held.tool(once_per=[], repeat=True)
+            async def delegate():
+                for step in "first", "second", "third":
+                    await held.effect(step, send)
+
+            @held.tool(once_per=[], refusals=[GiveUp])
+            async def decide():
+                await has_started.wait()
+                raise GiveUp
+
+            has_started = asyncio.Event()
+            await asyncio.gather(delegate(), decide())
+
+        self.work_async(agent, ttl=2)
+        add("own loop")
+        with mock.patch("asyncio.base_events.logger"):  # `run` logs the exception of `delegate`
+            self.work(lambda held: asyncio.run(agent(held)), ttl=2)
+        for name in "job", "own loop":
+            job = self.job(name)
+            done = [each.step for each in job.details.steps if each.state == "done"]
+            self.assertEqual((job.state, done), ("given up", ["first", "second"]))
+
     def test_overdue_tool_starts_no_nested_call(self):
         async def handler(held):
             @held.tool(once_per=[])

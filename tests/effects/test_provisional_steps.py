@@ -10,7 +10,7 @@ from contextvars import copy_context
 from functools import partial
 from unittest import mock
 
-from leasekit import Retry, add, cancel, coroutines, history, resolve, retry
+from leasekit import NotPerformed, Retry, add, cancel, coroutines, history, resolve, retry
 from leasekit.effects import store, transitions
 from leasekit.effects.swap import expect_step
 from tests.effects.support import EffectTestCase
@@ -20,6 +20,15 @@ from tests.support.slow import slow
 CRASH = """
 import asyncio, os
 from leasekit import coroutines
+from leasekit.effects import store
+
+def begin_and_crash(session, call, begin=store.begin):
+    effect = begin(session, call)
+    if call.step == "send()" and "at its intent" in call.caller.name:
+        os._exit(3)
+    return effect
+
+store.begin = begin_and_crash
 
 async def handler(held):
     @held.tool(once_per=[], repeat="repeat" in held.name)
@@ -56,7 +65,7 @@ class ProvisionalStepTest(EffectTestCase):
         return [each.event for each in history("job") if "'send()'" in each.detail]
 
     def test_call_is_owed_after_a_crash_even_if_it_may_be_called_again(self):
-        for name in "early", "late", "early repeat", "late repeat":
+        for name in "early", "late", "early repeat", "late repeat", "late, at its intent":
             with self.subTest(name):
                 add(name)
                 crash = subprocess.run(
@@ -196,17 +205,46 @@ class ProvisionalStepTest(EffectTestCase):
         self.cancel_and_stall(lambda held, wait: held.effect("send()", wait, repeat=True))
         self.assert_job("done", 2)
 
-    def test_cancelled_tool_that_decides_is_owed_after_a_takeover(self):
+    def cancel_refusing_tool(self, refusal):
         def call(held, wait):
             @held.tool(once_per=[], refusals=[Retry])
             async def send():
                 await wait()
-                raise Retry(after=0)
+                raise refusal
 
             return send()
 
         self.cancel_and_stall(call)
+
+    def test_cancelled_tool_that_refuses_does_not_stop_a_successor(self):
+        self.cancel_refusing_tool(NotPerformed())
+        self.assert_job("done", 2)
+
+    def test_cancelled_tool_that_decides_is_owed_after_a_takeover(self):
+        self.cancel_refusing_tool(Retry(after=0))
         self.assert_owed()
+
+    def test_call_that_outlasts_a_check_is_owed_after_a_takeover(self):
+        def handler(held):
+            def send(key):
+                has_started.set()
+                may_end.wait(TIMEOUT_SECONDS)
+                raise OSError
+
+            def check(key):
+                pool.submit(copy_context().run, held.effect, "send()", send, repeat=True)
+                return has_started.wait(TIMEOUT_SECONDS)
+
+            held.effect("outer", self.send_and_time_out, check=check)
+            self.take_over()
+            states.append(self.job().state)
+            may_end.set()
+
+        has_started, may_end, states = threading.Event(), threading.Event(), []
+        add("job")
+        with ThreadPoolExecutor(1) as pool:
+            self.work(handler)
+        self.assertEqual(states, ["unknown"])
 
 
 class TransitionTest(unittest.TestCase):
@@ -225,6 +263,11 @@ class TransitionTest(unittest.TestCase):
     def test_call_changes_only_its_own_intent(self):
         self.assert_unchanged(transitions.owe_provisionally, self.running, self.other_call)
         self.assert_unchanged(transitions.waive, self.provisional, self.other_call)
+
+    def test_stale_worker_can_owe_only_its_own_intent(self):
+        stale = self.running._replace(sink=self.running.sink._replace(fence=2))
+        self.assert_unchanged(transitions.owe, stale, self.other_call)
+        self.assertFalse(transitions.owe(stale, 0, call=self.call).effect.may_repeat)
 
     def test_finished_job_owes_nothing(self):
         done = self.running._replace(job=self.running.job._replace(state="done"))
