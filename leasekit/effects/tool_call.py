@@ -51,8 +51,9 @@ class ToolCall(FunctionCall):
                 self.end()
 
     def decide(self, error: Exception) -> None:
-        """Also keep a retry from skipping the call, unless the lease has stopped it."""
-        if not self.calls.is_from_lease(error):
+        """Also keep a retry from skipping the call, unless the lease or another call stops it."""
+        is_own = error is not self.calls.decision or (self._has_started and self.claim(error))
+        if is_own and not self.calls.is_from_lease(error):
             self.site.require_decider(self._step)
         super().decide(error)
 

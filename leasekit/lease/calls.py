@@ -210,9 +210,13 @@ class Calls:
             self.phase = max(self.phase, phase)
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
-        """Make `error` the outcome of the work, unless the work has already failed."""
+        """Make `error` the outcome of the work, unless the work has already failed.
+
+        That an overdue call was refused decides nothing. If the work needs it, it is `unfinished`.
+        """
         with self._lock:
-            if self.failure is None:
+            is_overdue = self.phase >= Phase.HALTED and self.is_from_lease(error)
+            if self.failure is None and not is_overdue:
                 self.decision = self.failure = error
         self.advance(phase)
 
@@ -239,15 +243,17 @@ class Calls:
     def is_overdue(self, waiting_since: float) -> bool:
         """Return whether `limit` or the grace period has passed or, without those, one `ttl`.
 
-        Work that is ending then halts, but a nested call that has started gets its own `ttl`.
+        Work that is ending then halts, but a running call that cannot repeat gets its own `ttl`.
         """
         now, deadline = time.monotonic(), min(self.limit_at, self.stop_at())
         if deadline < math.inf:
             return now >= deadline
-        if self.phase > Phase.RUNNING and now >= waiting_since + self._ttl_seconds:
-            self.advance(Phase.HALTED)
-            waiting_since = max([waiting_since, *(call.started_at for call in self.list_running())])
-        return now >= waiting_since + self._ttl_seconds
+        deadline = waiting_since + self._ttl_seconds
+        if now < deadline or self.phase is Phase.RUNNING:
+            return now >= deadline
+        self.advance(Phase.HALTED)
+        starts = (call.started_at for call in self.list_running() if not call.may_repeat)
+        return now >= min(max(starts, default=-math.inf), deadline) + self._ttl_seconds
 
     def note_failure(self, error: BaseException | None) -> None:
         """Keep anything that happens during the wait from replacing the work's own error."""

@@ -526,6 +526,37 @@ class OwedStepTest(EffectTestCase):
             self.work(handler, ttl=1)
         self.assertEqual(self.job().state, "done")
 
+    def test_abandoned_sub_agent_is_not_owed_if_the_wait_stops_it_between_two_tools(self):
+        async def handler(held):
+            @held.tool(once_per=["order"])
+            async def pay(order):
+                has_started.set()
+                await asyncio.sleep(0.7)
+
+            @held.tool(once_per=[], repeat=True)
+            async def delegate():
+                for order in range(9):
+                    await pay(order)
+
+            @held.tool(once_per=[], refusals=[Retry])
+            def postpone():
+                if held.name == "waits" and held.epoch == 1:
+                    raise Retry(after=0)
+
+            async def go_on(key):
+                task = asyncio.create_task(delegate())
+                await has_started.wait()
+                task.cancel()
+
+            has_started = asyncio.Event()
+            await held.effect("outer", go_on)
+            postpone()
+
+        add("waits")
+        self.work_async(handler, ttl=1)
+        for name in "job", "waits":
+            self.assert_job("done", 1, name)
+
     def test_decision_below_an_effect_that_was_cancelled_is_owed(self):
         async def handler(held):
             @held.tool(once_per=[], refusals=[Retry])
