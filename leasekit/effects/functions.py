@@ -25,7 +25,7 @@ from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Effect
-from leasekit.errors import NotPerformed
+from leasekit.errors import GiveUp, NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
@@ -148,6 +148,9 @@ class FunctionCall(ActiveCall):
             self._gate.check_may_call(self)  # as a fenced saver would
         except Exception as refusal:
             graph_runs.discard_result(self._gate, self._use.function, refusal)
+            for each in () if self._has_started else self.list_ancestors():
+                if each.may_repeat:  # so its apology need not be kept
+                    each.failure = each.failure or refusal
         else:
             self.site.release()
 
@@ -166,18 +169,27 @@ class FunctionCall(ActiveCall):
             self._step, self._similar_step = self._steps.earlier.find(self._step, arguments)
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
             if not arguments or user is None or user in self.list_ancestors():
-                error = protocol.reused_step_error(self._step)
-                # For a sub-agent's model call, a framework would pass it to the outer model.
-                if self.may_repeat and self._steps.tools:
-                    self.decide(error)
-                raise error
+                raise self._refuse_reuse()
             await self.sleep(POLL_SECONDS)
             await self._admit()
+        self._steps.parents[self._step] = self._parent_step()
         effect = await self._perform()
         if not arguments:
             used[self._step] = None
         protocol.check_has_result(self.name, self._step, effect)
         return self._use.result_type.rebuild(self._step, effect)
+
+    def _parent_step(self) -> str | None:
+        return self.parent._step if isinstance(self.parent, FunctionCall) else None
+
+    def _refuse_reuse(self) -> Exception:
+        """For a sub-agent's model call, a framework would pass the error to the outer model."""
+        error: Exception = protocol.reused_step_error(self._step)
+        if self.may_repeat and self._steps.tools:
+            if self._steps.parents.get(self._step) != self._parent_step():
+                error = GiveUp(f"{error}, because a retry would give it another call's result")
+            self.decide(error)
+        return error
 
     async def _admit(self) -> None:
         try:

@@ -51,10 +51,11 @@ class ToolCall(FunctionCall):
                 self.end()
 
     def decide(self, error: Exception) -> None:
-        """Also keep a retry from skipping the call, unless the lease or another call stops it."""
-        is_own = error is not self.calls.decision or (self._has_started and self.claim(error))
-        if is_own and not self.calls.is_from_lease(error):
+        """Also keep a retry from skipping the call, unless the work may have abandoned it."""
+        if not self.calls.is_from_lease(error):
             self.site.require_decider(self._step)
+        elif self.loop and self._is_awaited:  # a thread does not know whether its caller waits
+            self.site.require(lambda: self._step)
         super().decide(error)
 
     def check_was_awaited(self) -> Exception | None:

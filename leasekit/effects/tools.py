@@ -181,7 +181,9 @@ class _Tool:
 
     def _decide(self, error: TypeError) -> None:
         ActiveCall(self._gate.calls, self._name).decide(error)
-        if (site := CallSite(self._gate)).is_recorded():
+        site = CallSite(self._gate)
+        site.has_decided = True  # so that no enclosing call stands for it
+        if site.is_recorded():
             site.require_decider(self._invalid_step)
         graph_runs.discard_result(self._gate, None, error)
 

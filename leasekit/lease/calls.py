@@ -18,6 +18,7 @@ if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop
 
 POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
+MAX_WAIT_TTLS: Final = 10  # for a call that keeps starting nested ones
 ORIGIN_ATTRIBUTE: Final = "_leases_origin"  # of an exception
 CONTEXT_WARNING: Final = (
     "%s has decided its attempt on a thread without its caller's context; if an enclosing call "
@@ -210,13 +211,9 @@ class Calls:
             self.phase = max(self.phase, phase)
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
-        """Make `error` the outcome of the work, unless the work has already failed.
-
-        That an overdue call was refused decides nothing. If the work needs it, it is `unfinished`.
-        """
+        """Make `error` the outcome of the work, unless the work has already failed."""
         with self._lock:
-            is_overdue = self.phase >= Phase.HALTED and self.is_from_lease(error)
-            if self.failure is None and not is_overdue:
+            if self.failure is None:
                 self.decision = self.failure = error
         self.advance(phase)
 
@@ -243,17 +240,17 @@ class Calls:
     def is_overdue(self, waiting_since: float) -> bool:
         """Return whether `limit` or the grace period has passed or, without those, one `ttl`.
 
-        Work that is ending then halts, but a running call that cannot repeat gets its own `ttl`.
+        A nested call that cannot be repeated gets a `ttl` from its own start.
         """
         now, deadline = time.monotonic(), min(self.limit_at, self.stop_at())
         if deadline < math.inf:
             return now >= deadline
-        deadline = waiting_since + self._ttl_seconds
-        if now < deadline or self.phase is Phase.RUNNING:
-            return now >= deadline
-        self.advance(Phase.HALTED)
-        starts = (call.started_at for call in self.list_running() if not call.may_repeat)
-        return now >= min(max(starts, default=-math.inf), deadline) + self._ttl_seconds
+        if now < waiting_since + self._ttl_seconds:
+            return False
+        return now >= waiting_since + MAX_WAIT_TTLS * self._ttl_seconds or not any(
+            call.parent and not call.may_repeat and now < call.started_at + self._ttl_seconds
+            for call in self.list_running()
+        )
 
     def note_failure(self, error: BaseException | None) -> None:
         """Keep anything that happens during the wait from replacing the work's own error."""

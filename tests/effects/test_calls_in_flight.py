@@ -10,6 +10,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, suppress
 from contextvars import Context
+from functools import partial
 from unittest import mock
 
 from leasekit import GiveUp, LeaseLost, NotPerformed, Retry, ServerBusy, add, coroutines, sql
@@ -339,8 +340,9 @@ class CallsInFlightTest(EffectTestCase):
 
             @held.tool(once_per=[], repeat=True)
             async def delegate():
-                for step in "first", "second", "third":
+                for step in "first", "second":
                     await held.effect(step, send)
+                await asyncio.sleep(HANG_SECONDS)
 
             @held.tool(once_per=[], refusals=[GiveUp])
             async def decide():
@@ -352,12 +354,37 @@ class CallsInFlightTest(EffectTestCase):
 
         self.work_async(agent, ttl=2)
         add("own loop")
-        with mock.patch("asyncio.base_events.logger"):  # `run` logs the exception of `delegate`
-            self.work(lambda held: asyncio.run(agent(held)), ttl=2)
+        self.work(lambda held: asyncio.run(agent(held)), ttl=2)
         for name in "job", "own loop":
             job = self.job(name)
             done = [each.step for each in job.details.steps if each.state == "done"]
             self.assertEqual((job.state, done), ("given up", ["first", "second"]))
+
+    def test_wait_for_endless_nested_calls_ends(self):
+        async def handler(held):
+            @held.tool(once_per=[], repeat=True)
+            async def delegate():
+                for number in range(HANG_SECONDS * 2):
+                    self.calls.append(number)
+                    await held.effect(str(number), partial(asyncio.sleep, 0.5))
+
+            await asyncio.wait_for(delegate(), CALL_SECONDS)
+
+        with mock.patch("leasekit.lease.calls.MAX_WAIT_TTLS", 2):
+            self.work_async(handler, ttl=1)
+        self.assertLess(len(self.calls), HANG_SECONDS * 2)
+
+    def test_repeatable_call_that_apologizes_for_a_refused_effect_is_not_recorded(self):
+        def delegate(key):
+            held.lost.wait(TIMEOUT_SECONDS)
+            with suppress(TimeoutError):
+                held.effect("model", self.send)
+            return "sorry"
+
+        with self.assertRaises(TimeoutError), self.hold("hold", limit=0.5) as held:
+            held.effect("delegate", delegate, repeat=True)
+        with self.hold("hold") as held:
+            self.assertEqual(held.effect("delegate", self.send, repeat=True), "receipt 1")
 
     def test_overdue_tool_starts_no_nested_call(self):
         async def handler(held):

@@ -143,6 +143,20 @@ class NestedCallTest(EffectTestCase):
         self.assert_job("done", 2)
         self.assertEqual(len(self.calls), 1)
 
+    def test_second_sub_agent_never_gets_the_replies_of_the_first(self):
+        def handler(held):
+            @held.tool(once_per=["customer"], repeat=True)
+            def answer(customer):
+                return held.effect("model/1", lambda key: customer, repeat=True)
+
+            for customer in "first", "second":
+                with suppress(Exception):
+                    self.calls.append(answer(customer))
+
+        add("job")
+        self.work(handler)
+        self.assertEqual((self.job().state, self.calls), ("given up", ["first"]))
+
     def test_work_can_catch_the_reuse_of_a_step_that_is_no_model_call(self):
         def handler(held):
             if held.name == "tools":

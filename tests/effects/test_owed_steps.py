@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, redirect_stdout, suppress
 from contextvars import copy_context
 from functools import partial
+from unittest import mock
 
 from leasekit import (
     EffectUnknown,
@@ -19,6 +20,7 @@ from leasekit import (
     LeaseLost,
     NotPerformed,
     Retry,
+    ServerBusy,
     add,
     coroutines,
     history,
@@ -27,6 +29,7 @@ from leasekit import (
     retry,
 )
 from leasekit.__main__ import main
+from leasekit.effects import protocol, store
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -216,12 +219,32 @@ class OwedStepTest(EffectTestCase):
         self.gather("job", self.new_call(None, repeat=True), limit=0.5)
         self.assert_owed("send()")
 
+    def test_repeatable_tool_that_an_outage_stops_is_owed(self):
+        async def call(held):
+            @held.tool(once_per=[], repeat=True)
+            async def delegate():
+                with mock.patch.object(store, "begin", side_effect=ServerBusy("down")):
+                    await self.new_pay(held)(1)
+
+            with suppress(ServerBusy):
+                await delegate()
+
+        with mock.patch.object(protocol, "MAX_OUTAGE_SECONDS", 0):
+            self.gather("job", call, ttl=1)
+        self.assert_owed("delegate()")
+
     def test_invalid_call_is_owed(self):
         async def call(held):
             await self.new_pay(held)(number=1)
 
+        async def delegate(held):
+            with suppress(TypeError):
+                await held.tool(once_per=[], ignore=["held"], repeat=True)(call)(held)
+
         self.gather("job", call)
-        self.assert_owed("pay(?)")
+        self.gather("nested", delegate)
+        for name in "job", "nested":
+            self.assert_owed("pay(?)", name=name)
 
     def test_call_that_succeeds_logs_a_warning(self):
         with self.assert_warns_once("pay has finished after"):
@@ -525,37 +548,6 @@ class OwedStepTest(EffectTestCase):
         with ThreadPoolExecutor(1) as pool:
             self.work(handler, ttl=1)
         self.assertEqual(self.job().state, "done")
-
-    def test_abandoned_sub_agent_is_not_owed_if_the_wait_stops_it_between_two_tools(self):
-        async def handler(held):
-            @held.tool(once_per=["order"])
-            async def pay(order):
-                has_started.set()
-                await asyncio.sleep(0.7)
-
-            @held.tool(once_per=[], repeat=True)
-            async def delegate():
-                for order in range(9):
-                    await pay(order)
-
-            @held.tool(once_per=[], refusals=[Retry])
-            def postpone():
-                if held.name == "waits" and held.epoch == 1:
-                    raise Retry(after=0)
-
-            async def go_on(key):
-                task = asyncio.create_task(delegate())
-                await has_started.wait()
-                task.cancel()
-
-            has_started = asyncio.Event()
-            await held.effect("outer", go_on)
-            postpone()
-
-        add("waits")
-        self.work_async(handler, ttl=1)
-        for name in "job", "waits":
-            self.assert_job("done", 1, name)
 
     def test_decision_below_an_effect_that_was_cancelled_is_owed(self):
         async def handler(held):

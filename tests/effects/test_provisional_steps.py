@@ -132,14 +132,64 @@ class ProvisionalStepTest(EffectTestCase):
             self.run_in_background(self.refuse, Future.result)
         self.assert_owed()
 
+    def test_stale_worker_owes_a_call_that_an_outage_has_kept_from_being_provisional(self):
+        def cancel_and_fail(future):
+            cancel("job")
+            future.result()
+
+        with mock.patch.object(store, "owe_provisionally", return_value=False):
+            self.run_in_background(self.send_and_time_out, cancel_and_fail, repeat=True)
+        retry("job")
+        self.work(lambda held: None)
+        self.assert_owed()
+
     def test_result_of_a_stalled_worker_settles_its_step(self):
         self.run_in_background(self.send, while_running=self.take_over, repeat=True)
         self.assertEqual((self.job().state, self.calls), ("done", ["key"]))
 
     def test_step_whose_result_is_missing_can_still_be_repeated(self):
-        self.run_in_background(lambda key: object(), repeat=True)
-        resolve("job", "send()", attempt=1, again=True)
+        def handler(held):
+            held.effect("outer", lambda key: contexts.append(copy_context()))
+            contexts[0].run(held.effect, "late", lambda key: object(), repeat=True)
+
+        contexts = []
+        add("job")
+        self.work(handler)
+        resolve("job", "late", attempt=1, again=True)
         self.assertEqual(self.job().state, "waiting")
+
+    def test_call_whose_caller_is_recorded_just_before_its_intent_is_owed(self):
+        def begin_late(session, call):
+            if call.step == "send()":
+                has_started.set()
+                is_recorded.wait(TIMEOUT_SECONDS)
+            return begin(session, call)
+
+        def handler(held):
+            def start(key):
+                futures.append(
+                    pool.submit(copy_context().run, held.effect, "send()", stall, repeat=True)
+                )
+                has_started.wait(TIMEOUT_SECONDS)
+
+            held.effect("outer", start)
+            is_recorded.set()
+            futures[0].result()
+
+        def stall(key):
+            is_called.set()
+            may_end.wait(TIMEOUT_SECONDS)
+
+        begin, futures = store.begin, []
+        has_started, is_recorded, is_called, may_end = (threading.Event() for _ in range(4))
+        add("job")
+        with mock.patch.object(store, "begin", begin_late), ThreadPoolExecutor(2) as pool:
+            pool.submit(self.work, handler, concurrency=1)
+            is_called.wait(TIMEOUT_SECONDS)
+            self.take_over()
+            state = self.job().state
+            may_end.set()
+        self.assertEqual(state, "unknown")
 
     def test_refusal_that_the_work_handles_has_the_usual_history(self):
         self.run_in_background(self.refuse)
@@ -280,3 +330,5 @@ class TransitionTest(unittest.TestCase):
     def test_waiving_reopens_a_job_whose_worker_was_presumed_dead(self):
         unknown = self.provisional._replace(job=self.provisional.job._replace(state="unknown"))
         self.assertEqual(transitions.waive(unknown, 0, call=self.call).job.state, "open")
+        unrepeatable = self.call._replace(may_repeat=False)
+        self.assertEqual(transitions.waive(unknown, 0, call=unrepeatable).job.state, "unknown")
