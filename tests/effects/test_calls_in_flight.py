@@ -10,7 +10,6 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, suppress
 from contextvars import Context
-from functools import partial
 from unittest import mock
 
 from leasekit import GiveUp, LeaseLost, NotPerformed, Retry, ServerBusy, add, coroutines, sql
@@ -362,17 +361,21 @@ class CallsInFlightTest(EffectTestCase):
 
     def test_wait_for_endless_nested_calls_ends(self):
         async def handler(held):
+            async def send(key):
+                await asyncio.sleep(0.6)
+
             @held.tool(once_per=[], repeat=True)
             async def delegate():
-                for number in range(HANG_SECONDS * 2):
-                    self.calls.append(number)
-                    await held.effect(str(number), partial(asyncio.sleep, 0.5))
+                for number in range(100):  # the calls overlap, because a gap would end the wait
+                    self.calls.append(asyncio.create_task(held.effect(str(number), send)))
+                    await asyncio.sleep(0.2)
 
             await asyncio.wait_for(delegate(), CALL_SECONDS)
 
         with mock.patch("leasekit.lease.calls.MAX_WAIT_TTLS", 2):
             self.work_async(handler, ttl=1)
-        self.assertLess(len(self.calls), HANG_SECONDS * 2)
+        self.assertIn(len(self.calls), range(2, 100))
+        self.assertEqual(self.job().state, "unknown")
 
     def test_repeatable_call_that_apologizes_for_a_refused_effect_is_not_recorded(self):
         def delegate(key):
