@@ -131,8 +131,7 @@ class Held(_HeldFields):
                 was not called.
             TimeoutError: `limit` has passed. The function was not called.
             ValueError: The hold does not have `once=True`, or this attempt has already used the
-                step, in a call that returned or is still running. With `repeat`, in work that has
-                tools, the latter decides the work as their exceptions do.
+                step, in a call that returned or is still running.
             TypeError: A function that is not a coroutine function returned an awaitable. The intent
                 stays open. To bind arguments, use `functools.partial` instead of `lambda`.
         """

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
@@ -25,8 +25,9 @@ from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Effect
-from leasekit.errors import GiveUp, NotPerformed
+from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
+from leasekit.events.logger import warn_once
 from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
 from leasekit.jobs.outcomes import JobResult
@@ -38,6 +39,11 @@ from leases import LeaseLost
 
 UserFunction = Callable[[str], object]
 _Result = TypeVar("_Result")
+
+REUSE_WARNING: Final = (
+    "%s was used twice in one attempt, which raises ValueError; if a framework passes that to its "
+    "model, the work can finish without the second call, so give each call its own step"
+)
 
 
 class StepUse(NamedTuple):
@@ -149,7 +155,7 @@ class FunctionCall(ActiveCall):
         except Exception as refusal:
             graph_runs.discard_result(self._gate, self._use.function, refusal)
             for each in () if self._has_started else self.list_ancestors():
-                if each.may_repeat:  # so its apology need not be kept
+                if each.may_repeat or each.is_tool:  # a replay of its apology would skip this call
                     each.failure = each.failure or refusal
         else:
             self.site.release()
@@ -169,27 +175,15 @@ class FunctionCall(ActiveCall):
             self._step, self._similar_step = self._steps.earlier.find(self._step, arguments)
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
             if not arguments or user is None or user in self.list_ancestors():
-                raise self._refuse_reuse()
+                warn_once(REUSE_WARNING, self.source)
+                raise protocol.reused_step_error(self._step)
             await self.sleep(POLL_SECONDS)
             await self._admit()
-        self._steps.parents[self._step] = self._parent_step()
         effect = await self._perform()
         if not arguments:
             used[self._step] = None
         protocol.check_has_result(self.name, self._step, effect)
         return self._use.result_type.rebuild(self._step, effect)
-
-    def _parent_step(self) -> str | None:
-        return self.parent._step if isinstance(self.parent, FunctionCall) else None
-
-    def _refuse_reuse(self) -> Exception:
-        """For a sub-agent's model call, a framework would pass the error to the outer model."""
-        error: Exception = protocol.reused_step_error(self._step)
-        if self.may_repeat and self._steps.tools:
-            if self._steps.parents.get(self._step) != self._parent_step():
-                error = GiveUp(f"{error}, because a retry would give it another call's result")
-            self.decide(error)
-        return error
 
     async def _admit(self) -> None:
         try:

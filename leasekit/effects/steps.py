@@ -21,7 +21,6 @@ class Steps:
     Attributes:
         scope: Gives each step its key. None until the first one needs it.
         used: The call that is using each step, or None if `Held.effect` has used the step up.
-        parents: By step, that of the call inside which it was last used, or None.
         tools: The code of each tool, by its name.
         callers: By step, a hash of the objects to which its first tool was bound.
         started: The steps whose function this holder has called, unless that has refused.
@@ -33,7 +32,6 @@ class Steps:
     def __init__(self, epoch: int) -> None:
         self.scope: OperationScope | None = None
         self.used: dict[str, ActiveCall | None] = {}
-        self.parents: dict[str, str | None] = {}
         self.tools: dict[str, object] = {}
         self.callers: dict[str, int] = {}
         self.started: set[str] = set()

@@ -26,6 +26,7 @@ class ToolCall(FunctionCall):
     The model can handle a refusal, and an error of a repeatable tool, but none of the DECISIONS.
     """
 
+    is_tool = True
     _harmless: Exception | None = None  # the exception that does not itself decide
     _is_awaited = True
 

@@ -69,6 +69,7 @@ class ActiveCall:
 
     Attributes:
         source: The name of the tool, or of an effect's step. Empty for a checkpoint.
+        is_tool: Whether it is a call of a tool.
         may_repeat: Whether it is safe to discard its result and to call it again.
         parent: The same holder's call whose function has made this one.
         has_children: Whether it is the parent of any call.
@@ -84,6 +85,8 @@ class ActiveCall:
         loop: The event loop on which it runs.
         cancel: Cancels its task, if this library has created that.
     """
+
+    is_tool = False
 
     def __init__(self, calls: Calls, source: str = "", *, may_repeat: bool = False) -> None:
         self.calls = calls

@@ -389,6 +389,21 @@ class CallsInFlightTest(EffectTestCase):
         with self.hold("hold") as held:
             self.assertEqual(held.effect("delegate", self.send, repeat=True), "receipt 1")
 
+    def test_tool_that_apologizes_for_a_refused_effect_is_not_recorded(self):
+        def handler(held):
+            @held.tool(once_per=[])
+            def delegate():
+                held.lost.wait(TIMEOUT_SECONDS)
+                with suppress(TimeoutError):
+                    held.effect("mail", self.send)
+                return "sorry"
+
+            return delegate()
+
+        add("job")
+        self.work(handler, limit=0.5)
+        self.assert_ended("unknown", "open")
+
     def test_overdue_tool_starts_no_nested_call(self):
         async def handler(held):
             @held.tool(once_per=[])

@@ -123,54 +123,6 @@ class NestedCallTest(EffectTestCase):
             call_outer(held, apologize)
         self.assertIn("charge 17", self.job().details.steps[-1].error)
 
-    def test_sub_agent_that_cannot_run_again_in_its_attempt_does_so_in_the_next(self):
-        def handler(held):
-            def ask_again(key):
-                if held.epoch == 1:
-                    raise ConnectionError
-
-            def sub_agent():
-                held.effect("model/1", str, repeat=True)
-                held.effect("model/2", ask_again, repeat=True)
-                held.effect("mail", self.send)
-
-            for _ in range(2):
-                with suppress(Exception):  # as a framework does, whose model then tries again
-                    call_outer(held, sub_agent, repeat=True)
-
-        add("job")
-        self.work(handler)
-        self.assert_job("done", 2)
-        self.assertEqual(len(self.calls), 1)
-
-    def test_second_sub_agent_never_gets_the_replies_of_the_first(self):
-        def handler(held):
-            @held.tool(once_per=["customer"], repeat=True)
-            def answer(customer):
-                return held.effect("model/1", lambda key: customer, repeat=True)
-
-            for customer in "first", "second":
-                with suppress(Exception):
-                    self.calls.append(answer(customer))
-
-        add("job")
-        self.work(handler)
-        self.assertEqual((self.job().state, self.calls), ("given up", ["first"]))
-
-    def test_work_can_catch_the_reuse_of_a_step_that_is_no_model_call(self):
-        def handler(held):
-            if held.name == "tools":
-                new_inner(held, OSError())
-            for _ in range(2):
-                with suppress(ValueError):
-                    held.effect("mail", self.send, repeat=held.name != "tools")
-
-        add("tools")
-        add("no tools")
-        self.work(handler)
-        for name in "tools", "no tools":
-            self.assert_job("done", 1, name)
-
     def test_call_that_has_caught_a_decision_makes_no_further_call(self):
         def apologize():
             with suppress(Retry):

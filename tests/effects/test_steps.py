@@ -269,6 +269,11 @@ class MisuseTest(EffectTestCase):
                         held.effect("mail", self.send, repeat=repeat)
         self.assertEqual(len(self.calls), 1)
 
+    def test_reuse_is_logged_because_a_framework_can_swallow_it(self):
+        with self.assert_warns_once("mail was used twice"), self.hold() as held:
+            held.effect("mail", self.send)
+            self.assertRaises(ValueError, held.effect, "mail", self.send)
+
     def test_step_that_is_running_cannot_be_reused(self):
         with self.failing_hold() as held, self.assertRaisesRegex(ValueError, "already used"):
             held.effect("mail", lambda key: held.effect("mail", self.send, repeat=True))
