@@ -42,6 +42,7 @@ from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.calls import has_work_context
+from leasekit.lease.protected_task import wait_despite_cancellation
 from leasekit.lease.write_gate import WriteGate
 from leasekit.queue import api
 from leasekit.queue.results import ResultPoller
@@ -73,17 +74,7 @@ def _shared_thread(pid: int, key: int | str) -> ThreadPoolExecutor:
 
 async def _run_in(thread: ThreadPoolExecutor, call: Callable[[], _Result]) -> _Result:
     """Run `call` in a thread. A cancellation takes effect only after the call has ended."""
-    future = asyncio.get_running_loop().run_in_executor(thread, call)
-    try:
-        # Not shield(): since Python 3.14 it logs any exception raised after a cancellation.
-        await asyncio.wait([future])
-    except asyncio.CancelledError:
-        while not future.done():
-            with suppress(asyncio.CancelledError):
-                await asyncio.wait([future])
-        future.exception()  # asyncio would log an exception that is never retrieved
-        raise
-    return future.result()
+    return await wait_despite_cancellation(asyncio.get_running_loop().run_in_executor(thread, call))
 
 
 class _BlockingHold(Protocol[_Held]):

@@ -17,7 +17,7 @@ from leasekit.langgraph import runs, turn_table
 from leasekit.langgraph.access import FencedAccess
 from leasekit.langgraph.runs import Run
 from leasekit.langgraph.thread_lease import ThreadLease
-from leasekit.langgraph.turn_handover import TurnHandover
+from leasekit.langgraph.turn_handover import Stop, TurnHandover
 from leasekit.langgraph.turn_table import State, TurnRow
 from leasekit.langgraph.turn_writes import TURN_KEY, PreparedWrite, TurnWrites
 from leasekit.lease.calls import POLL_SECONDS
@@ -55,7 +55,7 @@ class TurnProgress:
         self._driver = lease.driver
         self.previous: TurnRow | None = None
         self._is_retry = False  # whether the latest run continues an earlier attempt's
-        stored = turn_table.decode(self._serde, row.steps)
+        stored = Stop(**turn_table.decode(self._serde, row.steps))
         self._handover = TurnHandover(gate, thread_id, turn_id, stored)
         self._steps = self._handover.steps
 
@@ -86,36 +86,35 @@ class TurnProgress:
                 f"this checkpointer is for the thread {self._thread_id!r}, not {thread_id!r}; run "
                 "the graph with the turn's config"
             )
-        is_first = self.writes.run is None
-        if is_first and self.has_started and not run.is_resuming:
-            raise RuntimeError(
-                f"the thread {thread_id!r} already has this job's input; pass None to the graph if "
-                "has_started is true"
-            )
+        is_first, handover = self.writes.run is None, self._handover
         self._is_retry = is_first and self.has_started and not run.has_input
+        if is_first and self.has_started:
+            self._check_continuation(run, place)
+        if is_first and not self.has_started and run.is_resuming:  # an earlier job's run
+            await self._check_is_not_abandoned(saved)
+            handover.check_answers(run, saved)
+            handover.check_is_unedited(saved, is_root=True)
+        elif run.is_resuming and handover.follows_stop(saved):
+            handover.check_is_unedited(saved, is_root=True)
+
+        stored = handover.stored
+        await handover.start(run, saved, self._driver, is_first=is_first)
+        self.writes.start(run)
+        if self._row.state == "stopped" or handover.stored != stored:
+            await self._set_state("abandoned" if self._row.state == "abandoned" else "running")
+
+    def _check_continuation(self, run: Run, place: dict[str, Any]) -> None:
+        """Check the first run of an attempt whose thread already has the turn's input."""
+        problem = f"the thread {self._thread_id!r} already has this job's input"
+        if not run.is_resuming:
+            raise RuntimeError(f"{problem}; pass None to the graph if has_started is true")
         if self._is_retry and place.get("checkpoint_id"):
             raise RuntimeError(
-                f"the thread {thread_id!r} already has this job's input, which a run from an older "
-                "checkpoint would drop; pass checkpoint_id only if has_started is false"
+                f"{problem}, which a run from an older checkpoint would drop; pass checkpoint_id "
+                "only if has_started is false"
             )
         if self._is_retry and run.streams_tokens():
-            get_logger().warning(TOKENS_WARNING, thread_id)
-        stored = self._handover.stored
-        if not run.is_resuming:
-            self._handover.note_new_input(saved)
-        elif is_first and not self.has_started:
-            await self._check_is_not_abandoned(saved)
-            self._handover.check_answers(run, saved)
-            self._handover.check_is_unedited(saved, is_root=True)
-        elif self._handover.follows_stop(saved):
-            self._handover.check_is_unedited(saved, is_root=True)
-        if is_first and run.is_resuming and saved and stored:
-            await protocol.run_with_retries(self._driver, partial(self._handover.inherit, saved))
-        self.writes.start(run)
-        self._steps.find_superstep, self._steps.is_running = run.find_superstep, True
-        run.call_at_end(partial(setattr, self._steps, "is_running", False))
-        if self._row.state == "stopped" or self._handover.stored is not stored:
-            await self._set_state("abandoned" if self._row.state == "abandoned" else "running")
+            get_logger().warning(TOKENS_WARNING, self._thread_id)
 
     async def _check_is_not_abandoned(self, saved: Any) -> None:
         if self._row.state != "abandoned" or not runs.has_tasks(saved):
@@ -176,7 +175,7 @@ class TurnProgress:
         await self._update(adapter, turn_table.ADVANCE, answers=answers, has_input=+write.has_input)
 
     async def _set_state(self, state: State) -> None:
-        steps = turn_table.encode(self._serde, self._handover.stored)
+        steps = turn_table.encode(self._serde, self._handover.stored.to_dict())
         update = partial(self._update, state=state, steps=steps)
         await self._access.write(lambda adapter, _: update(adapter, turn_table.SET_STATE))
         self._row = self._row._replace(state=state, steps=steps)

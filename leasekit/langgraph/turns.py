@@ -7,7 +7,7 @@ has had the thread, so that it can tell that another one has superseded it.
 
 from __future__ import annotations
 
-from asyncio import CancelledError, wait
+from asyncio import CancelledError
 from collections.abc import Coroutine
 from functools import partial
 from types import TracebackType
@@ -29,7 +29,7 @@ from leasekit.langgraph.thread_lease import ThreadLease
 from leasekit.langgraph.turn_progress import TurnProgress
 from leasekit.langgraph.turn_table import TurnRow
 from leasekit.langgraph.turn_writes import TURN_KEY
-from leasekit.lease.protected_task import ProtectedTask
+from leasekit.lease.protected_task import ProtectedTask, wait_despite_cancellation
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
@@ -113,15 +113,7 @@ class TurnContextManager:
 
     async def _run_to_its_end(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Postpone a cancellation, which would leave the lease held or a transaction open."""
-        task, cancellation = ProtectedTask(coroutine, self._gate.calls), None
-        while not task.done():
-            try:
-                await wait([task])
-            except CancelledError as error:
-                cancellation = error
-        if cancellation:
-            raise cancellation
-        task.result()
+        await wait_despite_cancellation(ProtectedTask(coroutine, self._gate.calls))
 
     def _check_kind(self, *, is_async: bool) -> None:
         if is_async != self._saver.is_async:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from leasekit.lease.calls import POLL_SECONDS, Calls
@@ -46,6 +47,19 @@ class ProtectedTask(asyncio.Task[_Result]):
             super().cancel()
         else:
             self.get_loop().call_later(POLL_SECONDS, self._cancel_when_overdue, waiting_since)
+
+
+async def wait_despite_cancellation(future: asyncio.Future[_Result]) -> _Result:
+    """Return a future's result. A cancellation takes effect only once the future is done."""
+    try:
+        await asyncio.wait([future])  # as in `ProtectedTask.join`
+    except asyncio.CancelledError:
+        while not future.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([future])
+        future.exception()  # asyncio would log an exception that is never retrieved
+        raise
+    return future.result()
 
 
 def _forget(task: asyncio.Task[Any]) -> None:
