@@ -17,6 +17,7 @@ from leasekit.agents.replies import Reply
 from leasekit.blocks.held import enclosing_work, gate_of
 from leasekit.effects import graph_runs, protocol, store
 from leasekit.effects.binding import Binding, BoundStep, ModelRequest, Refusal
+from leasekit.effects.departures import departure_error
 from leasekit.effects.encoding import digest
 from leasekit.effects.recording import Failure, Slot
 from leasekit.effects.starts import INTERRUPT
@@ -33,11 +34,14 @@ TOO_LARGE_WARNING: Final = (
     "a model's reply to %r is not recorded, because it exceeds 1 MiB even when it is compressed; "
     "a later attempt will ask again, and can take another path"
 )
-COPIED_OUTPUT_REASON: Final = (
-    f"{CONFLICT_PREFIX} of a model's request: a message has a copy of a tool's output that has "
-    "changed since an earlier attempt, which has acted on its replies; wrap that tool with "
-    "repeat=True instead of listing it in ignore_outputs; `leases resolve --accept`, as `leases "
-    "status NAME` shows, lets the agent take another path, on which it can act again"
+COPIED_OUTPUT: Final = (
+    "a message has a copy of a tool's output that has changed since an earlier attempt, which has "
+    "acted on its replies; wrap that tool with repeat=True instead of listing it in ignore_outputs"
+)
+CHANGED_HISTORY: Final = (
+    "an earlier attempt has asked the same question after another history, and has acted on the "
+    "reply; take the history from the previous job's result instead of a session, and create a "
+    "server's conversation in a wrapped tool"
 )
 MIN_COPY_LENGTH: Final = 6  # characters; fewer can occur by chance
 
@@ -78,21 +82,23 @@ class ModelCall(StepCall):
             slot, is_new = recording.take(place, request.outline, compared)
             self._slot, self.step = slot, slot.step
             self.enter_turn()
-            self._find_answered_failures()
+            unanswered = self._take_answered_failures()
             self._stored = ModelRequest(
                 request.parts,
                 place.name,
                 place.task.ids,
                 place.task.answer_count,
                 place.enclosing,
-                {},
-                {},
-                {},
+                refusals={},
+                failures={},
+                tool_names={},
+                topic=request.topic,
+                causes=self._steps.departures.note_request(place, request.continues, unanswered),
             )
             self._call = (await self.new_call(repeat=True))._replace(request=self._stored)
 
-            if is_new and recording.changed_outputs:
-                await self._check_is_no_copy(body)
+            if is_new:
+                await self._check_is_really_new(body)
             if slot.reply and await self._may_replay(slot.reply, slot.list_differences(compared)):
                 effect = await protocol.run_fenced(self, self._call, store.find)
                 if effect and effect.state == "done":
@@ -104,16 +110,19 @@ class ModelCall(StepCall):
             self._intent = await protocol.run_fenced(self, self._call, store.begin)
             return None
 
-    def _find_answered_failures(self) -> None:
+    def _take_answered_failures(self) -> dict[str, Failure]:
+        """Return the other failures."""
         self._refusals: dict[str, Refusal] = {}
         self._failures: dict[str, Refusal] = {}
-        for identity, failure in self._recording.list_unanswered(self._place).items():
+        unanswered = self._recording.list_unanswered(self._place)
+        for identity, failure in unanswered.copy().items():
             reaction = identity != self.step and find_reaction(self.request, self._place, failure)
             if reaction:
                 answered = self._refusals if reaction.is_certain else self._failures
-                answered[identity] = failure.refusal
+                answered[identity] = unanswered.pop(identity).refusal
                 if failure.is_replay and reaction.output:
                     self._recording.excused.add(digest(reaction.output.describe()))
+        return unanswered
 
     async def _may_replay(self, reply: BoundStep, differences: list[str]) -> bool:
         """Raise GiveUp if neither the recorded reply nor another one is safe."""
@@ -134,19 +143,22 @@ class ModelCall(StepCall):
             if digest(output.describe()) in changed:
                 words = to_words(output.value[0])
                 if len(words.strip()) >= MIN_COPY_LENGTH:
-                    self._recording.changed_outputs.add(words)
+                    self._steps.departures.changed_outputs.add(words)
 
-    async def _check_is_no_copy(self, outline: dict[str, Any]) -> None:
-        """A request is not really new if a framework has copied an ignored output into it."""
-        recording = self._recording
-        words = to_words(outline)
-        if not any(each in words for each in recording.changed_outputs.copy()):
-            return
-        skipped = recording.list_skipped(self._place)
-        if skipped and not any(each.reply and each.reply.binding.accepts_any for each in skipped):
-            call = self._call._replace(step=skipped[0].step)
-            await protocol.run_fenced(self, call, store.note_conflict)
-            raise GiveUp(COPIED_OUTPUT_REASON)
+    async def _check_is_really_new(self, outline: dict[str, Any]) -> None:
+        """A framework can copy an ignored output, or keep the history of a failed attempt."""
+        departures = self._steps.departures
+        words = to_words(outline) if departures.changed_outputs else ""
+        if any(each in words for each in departures.changed_outputs.copy()):
+            await self._refuse_to_replace(departures.find_replaced(self._place), COPIED_OUTPUT)
+        if self.request.may_be_asked_again:
+            step = departures.find_replaced(self._place, self.request.topic)
+            await self._refuse_to_replace(step, CHANGED_HISTORY)
+
+    async def _refuse_to_replace(self, step: str | None, problem: str) -> None:
+        if step:
+            await protocol.run_fenced(self, self._call._replace(step=step), store.note_conflict)
+            raise departure_error(problem)
 
     async def record(self, reply: Reply, tool_names: Mapping[str, str]) -> None:
         """Commit a complete, successful reply."""
@@ -173,6 +185,7 @@ class ModelCall(StepCall):
     def _note_delivery(self, slot: Slot) -> None:
         self._slot = None
         self._recording.note_delivery(self._place, slot, [*self._refusals, *self._failures])
+        self._steps.departures.note_reply(self._place, self.request.history, self.step)
 
     def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
         """Remember how the request has failed, in case a fallback or a parent agent reacts."""

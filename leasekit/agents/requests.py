@@ -9,6 +9,7 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
+from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
 from leasekit.effects.encoding import digest
@@ -25,6 +26,9 @@ MODEL_PATHS: Final = (
 UNSUPPORTED_PATHS: Final = ":generateContent", ":streamGenerateContent", "-with-response-stream"
 # The Agents SDK generates one for each run. It chooses a server, and does not affect the reply.
 ROUTING_FIELD: Final = "prompt_cache_key"
+INSTRUCTION_ROLES: Final = "system", "developer"
+SERVER_HISTORY_FIELDS: Final = "conversation", "previous_response_id"
+HISTORY_FIELDS: Final = "messages", "input", *SERVER_HISTORY_FIELDS
 TIMES: Final = "the times in its instructions"
 
 _MONTH: Final = (
@@ -68,6 +72,10 @@ class ParsedRequest(NamedTuple):
     subject: str  # a digest that a fallback's request shares, even in another format
     model: str  # with the URL
     is_stream: bool
+    history: str  # a digest of its instructions and messages
+    continues: str  # the history to which the model's last reply in it has answered
+    topic: str  # a digest of all but the messages before the user's, if it ends with that
+    may_be_asked_again: bool  # whether that message is also in its history, or can be on the server
 
 
 def load_body(content: bytes) -> dict[str, Any] | None:
@@ -92,12 +100,16 @@ def parse(
     values: dict[str, list[object]] = defaultdict(list)
     for output in outputs:
         values[output.describe()].append(output.value)
-    times, words = values[TIMES], []
+    times, instructions = values[TIMES], []
     for owner, field in _list_instructions(body, items):
-        words += TIME.sub("", text_of(owner[field])).split()
+        instructions.append("".join(TIME.sub("", text_of(owner[field])).split()))
         owner[field] = _remove_times(owner[field], times)
     compared = [TIMES, *(each.describe() for each in outputs if each.name not in ignored)]
     question = _find_question(body, items)
+    messages = items or [{"role": "user", "content": question}]
+    *earlier_texts, new_text = _list_user_texts(messages)
+    settings = {key: value for key, value in body.items() if key not in HISTORY_FIELDS}
+    is_on_server = any(map(body.get, SERVER_HISTORY_FIELDS))
     return ParsedRequest(
         outline=_digest_json([url, body]),
         parts={digest(description): _digest_json(each) for description, each in values.items()},
@@ -105,14 +117,47 @@ def parse(
         outputs=outputs,
         latest_outputs=latest_outputs,
         question=question,
-        subject=_digest_json(["".join(words), question, len(outputs)]),
+        subject=_digest_json(["".join(instructions), question, len(outputs)]),
         model=f"{url} {body.get('model')}",
         is_stream=bool(body.get("stream")),
+        history=_digest_history(instructions, messages),
+        continues=_digest_history(instructions, _list_before_reply(messages)),
+        topic=new_text and _digest_json([url, settings, instructions[:1], new_text]),
+        may_be_asked_again=bool(new_text) and (is_on_server or new_text in earlier_texts),
     )
 
 
 def _digest_json(value: object) -> str:
     return digest(json.dumps(value, sort_keys=True))
+
+
+def _digest_history(instructions: list[str], items: list[dict[str, Any]]) -> str:
+    """A framework can add instructions to a conversation, and move its marks for a cache."""
+    return _digest_json([instructions[:1], [text_of(each.get("content")) for each in items]])
+
+
+def _is_from_model(item: dict[str, Any]) -> bool:
+    if "role" in item:
+        return bool(item["role"] == "assistant")
+    return not str(item.get("type")).endswith(("_output", "_response"))
+
+
+def _list_before_reply(items: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    up_to_reply = dropwhile(lambda each: not _is_from_model(each), reversed(items))
+    return [*dropwhile(_is_from_model, up_to_reply)][::-1]
+
+
+def _list_user_texts(items: list[dict[str, Any]]) -> list[str]:
+    """Return each block of text, and then the empty string unless the items end with one."""
+    texts = [""]
+    for item in items:
+        if item.get("role") == "user":
+            content = item.get("content")
+            blocks = [text_of([each]) for each in _list_dicts(content)]
+            texts += [*filter(None, blocks)] or [text_of(content)]
+        elif item.get("role") not in INSTRUCTION_ROLES:
+            texts.append("")
+    return texts
 
 
 def _list_dicts(value: object) -> list[dict[str, Any]]:
@@ -154,7 +199,7 @@ def _list_instructions(
 ) -> Iterator[tuple[dict[str, Any], str]]:
     yield from ((body, field) for field in ("instructions", "system") if field in body)
     for item in items:
-        if item.get("role") in ("system", "developer") and "content" in item:
+        if item.get("role") in INSTRUCTION_ROLES and "content" in item:
             yield item, "content"
 
 

@@ -22,7 +22,9 @@ graph_runs    what a LangGraph task's saver records or has restored
 graph_tasks   keeps LangGraph's answers and checkpoints with their own steps
 replay_warnings  warns of what a replay does not reproduce
 refusals      stores and rebuilds the exception of a refused call
+frameworks    the exceptions and the retries of the agent frameworks
 recording     chooses the step of a model's request, and replays the failures that it answered
+departures    stops an attempt that has left the path on which an earlier one has acted
 handover      passes the steps of an interrupted superstep to the job that resumes it
 starts        tells whether a step has started since a model's reply
 intents       keeps work that has an open intent from publishing and completing

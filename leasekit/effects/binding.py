@@ -65,6 +65,8 @@ class ModelRequest(NamedTuple):
     refusals: Mapping[str, Refusal]  # that the reply has answered, by the identity of each call
     failures: Mapping[str, Refusal]  # likewise, but replayed only if a step has started since
     tool_names: Mapping[str, str]  # by the ID of each call, if the server can keep the history
+    topic: str = ""  # that the same question has after another history, if it begins a turn
+    causes: Sequence[str] = ()  # see `departures`
 
 
 class Binding(NamedTuple):

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from leasekit.backends.base import Session
-from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
+from leasekit.effects import frameworks, graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
 from leasekit.effects.call_site import (
     CallSite,
@@ -197,6 +197,7 @@ class FunctionCall(StepCall):
         else:
             if self.task_step and not self._has_started:
                 self.task_step.note_replay()
+            steps.departures.note_result(self.identity, self.step, is_replay=not self._has_started)
             return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 
@@ -227,7 +228,7 @@ class FunctionCall(StepCall):
         except Exception as error:
             is_own = self.claim(error) and not isinstance(error, LeaseLost)
             is_listed = isinstance(error, use.refusals)
-            is_refusal = is_own and is_listed and not refusals.hides_lost_reply(error)
+            is_refusal = is_own and is_listed and not frameworks.hides_lost_reply(error)
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
             await self._save_positions(error)
             if is_refusal:

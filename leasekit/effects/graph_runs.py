@@ -63,6 +63,7 @@ class Task(NamedTuple):
     run: object = None  # the same object until the graph is resumed
     retry: object = None  # the same object until the node is retried
     answer_count: int = 0  # for its calls of `interrupt`, whether they are used or not
+    has_saver: bool = False
 
 
 def superstep_of(checkpoint_id: object) -> str:
@@ -99,6 +100,7 @@ def locate_task(gate: WriteGate, function: object) -> Task:
         run=getattr(task, "writes", None),
         retry=getattr(config.get(SCRATCHPAD_KEY), "interrupt_counter", None),
         answer_count=_count_answers(config.get(SCRATCHPAD_KEY)),
+        has_saver=bool(config.get(SAVER_KEY)),
     )
 
 

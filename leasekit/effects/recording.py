@@ -23,11 +23,6 @@ from leasekit.events.logger import get_logger
 from leasekit.lease.calls import ticks
 
 STEP_PREFIX: Final = "model/"
-SKIPPED_WARNING: Final = (
-    "%r has ended without replaying a model's reply on which an earlier attempt has acted; if a "
-    "prompt, a history or a validator varies between attempts, the agent can act twice, or report "
-    "another outcome"
-)
 REPLAYED_FAILURE_WARNING: Final = (
     "step %r fails again without a call, because a model has reacted to its failure in an earlier "
     "attempt; if the work cannot finish without it, use `leases resolve --again` on that step"
@@ -92,17 +87,14 @@ class Recording:
         has_requests: Whether the work is known to have made a request, in any attempt.
         tool_names: By the ID of each call in a reply, if the server can keep the history.
         excused: The keys of the parts that differ because a replayed exception has another text.
-        changed_outputs: The texts of the ignored outputs that have differed from the stored ones.
     """
 
     def __init__(self, epoch: int) -> None:
         self.has_requests = False
         self.tool_names: dict[str, str] = {}
         self.excused: set[str] = set()
-        self.changed_outputs: set[str] = set()
         self._epoch = epoch
         self._start_ticks: dict[Sequence[Sequence[str]], int] = {}  # by the IDs of each task
-        self._places: dict[str, Place] = {}  # of this holder's requests, by name
         self._earlier: dict[str, BoundStep] = {}
         self._starts = Starts({}, includes_refused=True)
         self._unused: dict[str, dict[str, Slot]] = defaultdict(dict)  # by family and step
@@ -177,7 +169,6 @@ class Recording:
         self.has_requests = True
         with self._lock:
             self._enter(place)
-            self._places[place.name] = place
             unused, similar = self._unused[family], None
             for slot in unused.values():
                 if not are_parallel(slot.task_ids, place.task.ids):
@@ -214,30 +205,11 @@ class Recording:
         """Return a step with which an earlier attempt may have acted on a reply."""
         return self._starts.find_later(reply)
 
-    def list_skipped(self, place: Place | None = None) -> list[Slot]:
-        """Return the replies that were acted on, and that no request in a place has taken.
-
-        Without `place`, look in all that this attempt has reached. It can skip a recorded tool or
-        a saved task, but not the code outside those.
-        """
-        places = {place.name: place} if place else self._places
+    def list_unused_replies(self) -> dict[str, BoundStep]:
+        """Return the replies of the earlier attempts that no request has taken, by their steps."""
         with self._lock:
             unused = [each for family in self._unused.values() for each in family.values()]
-        skipped = []
-        for slot in (each for each in unused if each.step in self._earlier):
-            if slot.reply and (request := slot.reply.binding.request):
-                if reached := places.get(request.place):
-                    is_reached = not are_parallel(slot.task_ids, reached.task.ids)
-                else:
-                    is_reached = place is None and not (request.task_ids or request.enclosing)
-                if is_reached and self.find_later_step(slot.reply):
-                    skipped.append(slot)
-        return skipped
-
-    def warn_of_skipped(self, name: str) -> None:
-        """Log a warning if work that has succeeded has departed from its recording."""
-        if self.list_skipped():
-            get_logger().warning(SKIPPED_WARNING, name)
+        return {s.step: s.reply for s in unused if s.reply and s.step in self._earlier}
 
     def is_accepted(self, reply: BoundStep, differences: Collection[str]) -> bool:
         """A part that an operator has accepted also differs in the requests that follow."""

@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from traceback import walk_tb
-from typing import Final
 
 from leasekit.effects.binding import Digests, Refusal
 from leasekit.errors import GiveUp, NotPerformed, Retry
 from leasekit.jobs import values
 from leasekit.lease.calls import ORIGIN_ATTRIBUTE
 from leasekit.text import storable_text
-
-SUSPENSIONS: Final = "GraphInterrupt", "NodeInterrupt", "ApprovalRequired", "CallDeferred"
 
 
 def describe(error: Exception, arguments: Digests) -> Refusal:
@@ -32,19 +28,6 @@ def message_of(error: Exception) -> str:
     with suppress(Exception):
         return str(error)
     return ""
-
-
-def hides_lost_reply(error: Exception) -> bool:
-    """pydantic-ai's MCP client raises the type of a refusal even if the server has not answered."""
-    frames = [frame for frame, _ in walk_tb(error.__traceback__)]
-    is_from_client = bool(frames) and frames[-1].f_globals.get("__name__") == "pydantic_ai.mcp"
-    cause = error.__cause__
-    return is_from_client and cause is not None and type(cause).__name__ != "ToolError"
-
-
-def is_suspension(error: Exception) -> bool:
-    """Return whether a framework repeats the call later, instead of telling its model."""
-    return any(kind.__name__ in SUSPENSIONS for kind in type(error).__mro__)
 
 
 def rebuild(refusal: Refusal, listed: Iterable[type[Exception]]) -> Exception:

@@ -12,7 +12,7 @@ from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, protocol
 from leasekit.effects.call_site import caller_of
 from leasekit.effects.encoding import digest
-from leasekit.effects.recording import Place, Recording
+from leasekit.effects.recording import Place
 from leasekit.effects.steps import steps_of
 from leasekit.effects.transitions import Call
 from leasekit.jobs.operations import read_scope
@@ -55,17 +55,11 @@ class StepCall(ActiveCall):
         if steps.scope is None:
             steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
         call = protocol.new_call(caller_of(self._gate), steps.scope, self.step, repeat=repeat)
-        recording, checks = steps.recording, self._gate.end_checks
-        if recording.has_requests and recording not in checks:
-            checks[recording] = partial(recording.warn_of_skipped, self.name)
-            self._gate.failure_watchers.append(partial(self._drop_warning, recording))
-        if recording.has_requests or self._mark:
+        if steps.recording.has_requests:
+            steps.departures.watch(self._gate, call)
+        if steps.recording.has_requests or self._mark:
             return call._replace(tick=next(ticks), mark=self._mark)
         return call
-
-    def _drop_warning(self, recording: Recording, error: BaseException) -> None:
-        """Work that has failed need not have reached all its replies."""
-        self._gate.end_checks.pop(recording, None)
 
     def locate(self, function: object = None) -> Place:
         """Return what encloses the running code. `function` can have a task's config."""

@@ -7,6 +7,7 @@ from functools import partial
 
 from leasekit.backends.base import Session
 from leasekit.effects import graph_tasks, protocol, store
+from leasekit.effects.departures import Departures
 from leasekit.effects.earlier_steps import EarlierSteps
 from leasekit.effects.handover import TurnSteps
 from leasekit.effects.recording import Recording
@@ -28,6 +29,7 @@ class Steps:
         positions: What the steps have taken in LangGraph's tasks.
         turns: The steps of its turn on each LangGraph thread, with the latest last.
         recording: The model's replies, and the failures that they answer. Call `load` first.
+        departures: What the holder has reached of that recording.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
     """
 
@@ -41,6 +43,7 @@ class Steps:
         self.positions = graph_tasks.Positions()
         self.turns: dict[str, TurnSteps] = {}
         self.recording = Recording(epoch)
+        self.departures = Departures(self.recording)
         self.earlier = EarlierSteps({})
         self._is_loaded = epoch == 1
         self._lock = threading.Lock()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from leasekit.effects import protocol, refusals
+from leasekit.effects import frameworks, protocol, refusals
 from leasekit.effects.functions import FunctionCall
 from leasekit.effects.handover import strip_prefix
 from leasekit.effects.recording import Failure
@@ -109,7 +109,7 @@ class ToolCall(FunctionCall):
 
     def _note_failure(self, error: Exception, *, had_no_effect: bool, is_replay: bool) -> None:
         """A later reply can depend on it, unless it only suspends the agent."""
-        if not refusals.is_suspension(error):
+        if not frameworks.is_suspension(error):
             refusal = refusals.describe(error, {})
             clue = refusals.message_of(error)[:MAX_REASON_LENGTH]
             failure = Failure(

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
-from leasekit.effects import arguments, encoding, graph_runs, graph_tasks
+from leasekit.effects import arguments, encoding, frameworks, graph_runs, graph_tasks
 from leasekit.effects.async_proxy import as_coroutine_function
 from leasekit.effects.call_site import CallSite
 from leasekit.effects.functions import StepUse, UserFunction, check_options
@@ -20,7 +20,7 @@ from leasekit.effects.steps import steps_of
 from leasekit.effects.tool_call import ToolCall
 from leasekit.errors import NotPerformed
 from leasekit.events.logger import warn_once
-from leasekit.lease.callables import list_closure_values
+from leasekit.lease.callables import list_bound_values
 from leasekit.lease.calls import ActiveCall, ticks
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
@@ -72,7 +72,7 @@ def make_tool(gate: WriteGate, options: ToolOptions, function: AnyFunction) -> A
     definition = _Definition(options, function)
     definition.reserve_name(gate)
     gate.calls.has_async_tools |= definition.is_async
-    tool = _Tool(gate, definition)
+    tool = _Tool(gate, definition, is_shared=False)
     return definition.wrap(lambda: tool)
 
 
@@ -85,7 +85,8 @@ def make_shared_tool(
     def find_tool() -> _Tool:
         gate = find_gate(definition.name)
         gate.calls.has_async_tools |= definition.is_async
-        tool: _Tool = gate.calls.shared_tools.setdefault(definition, _Tool(gate, definition))
+        new = _Tool(gate, definition, is_shared=True)
+        tool: _Tool = gate.calls.shared_tools.setdefault(definition, new)
         try:
             definition.reserve_name(gate)
         except ValueError as error:  # a framework would pass it to the model
@@ -116,13 +117,6 @@ def _default_of(parameter: inspect.Parameter) -> object:
     return parameter.default
 
 
-def _list_bound(function: Any) -> list[object]:
-    """Return what a method, a partial or a closure has besides its arguments."""
-    if isinstance(function, partial):
-        return [*function.args, *_list_bound(function.func)]
-    return [getattr(function, "__self__", None), *list_closure_values(inspect.unwrap(function))]
-
-
 class _Definition:
     """A function whose options are validated."""
 
@@ -135,7 +129,7 @@ class _Definition:
         self._check_parameters()
         if self.name == "<lambda>":
             raise TypeError("a tool must be a function with a name, which identifies its steps")
-        self.bound_ids = tuple(map(id, _list_bound(function)))
+        self.bound_ids = tuple(map(id, list_bound_values(function)))
         visible = [each for each in self.signature.parameters.values() if each.name != options.key]
         self.visible_signature = self.signature.replace(parameters=visible)
         self.defaults = {
@@ -186,10 +180,12 @@ class _Definition:
 class _Tool:
     """One holder's use of a definition."""
 
-    def __init__(self, gate: WriteGate, definition: _Definition) -> None:
+    def __init__(self, gate: WriteGate, definition: _Definition, *, is_shared: bool) -> None:
         self._gate = gate
         self._definition = definition
         self._options, self._name = definition.options, definition.name
+        # A program for 0.21.0 can give `Held.tool` a server that retries.
+        self._refuses_retries = is_shared and not (self._options.repeat or self._options.key)
         self._invalid_step = f"{self._name}(?)"  # is owed for a call that names no step
         self._unstarted: dict[int, Callable[[], object]] = {}  # by tick, what ends each watch
 
@@ -284,6 +280,9 @@ class _Tool:
                 self._name, compared, definition.defaults, options.once_per, work_seconds
             )
             result_type = definition.result_type
+            if self._refuses_retries:
+                ignored = [bound.arguments[name] for name in options.ignore]
+                frameworks.check_has_no_retries(self._name, [definition.function, *ignored])
         except TypeError as error:  # a framework would pass it to the model, which cannot help
             self.decide(error)
             raise

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import inspect
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
 
 def check_function(argument: str, function: object) -> None:
@@ -21,3 +23,10 @@ def list_closure_values(function: object) -> list[object]:
         with suppress(ValueError):  # it is empty
             values.append(cell.cell_contents)
     return values
+
+
+def list_bound_values(function: Any) -> list[object]:
+    """Return what a method, a partial or a closure has besides its arguments."""
+    if isinstance(function, partial):
+        return [*function.args, *list_bound_values(function.func)]
+    return [getattr(function, "__self__", None), *list_closure_values(inspect.unwrap(function))]

@@ -80,7 +80,8 @@ def resolve(argv: Sequence[str]) -> int:
         action="store_true",
         help="after a tool's conflict, replay the step's recorded result whatever the arguments "
         "are; no call is repeated, so the new arguments never take effect; for a step that is "
-        "owed, let the work finish without its call; for a model's conflict, replay its reply",
+        "owed, let the work finish without its call; for a model's conflict, replay its reply, or "
+        "do without it if the work has taken another path",
     )
     options = parser.parse_args(argv, ResolveOptions())
     step = "--" if isinstance(options.step, list) else options.step  # which argparse may drop

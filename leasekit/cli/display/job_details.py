@@ -158,9 +158,12 @@ def _list_repairs(
         elif step.conflict and step.state == "done":
             accept = "--attempt", str(step.attempt), "--accept"
             command = format_command("resolve", [job.name, step.step], *accept, db=db)
-            advice = "to continue with its recorded result, without another call"
-            difference = "another request" if step.reply else "other arguments"
-            yield f"step {step.step!r} was called with {difference}", [(advice, command)]
+            if step.reply:
+                problem, advice = "has a reply that does not fit", "to continue as the reason says"
+            else:
+                problem = "was called with other arguments"
+                advice = "to continue with its recorded result, without another call"
+            yield f"step {step.step!r} {problem}", [(advice, command)]
         elif step.discardable and job.state != "waiting":
             again = "--attempt", str(step.attempt), "--again"
             command = format_command("resolve", [job.name, step.step], *again, db=db)

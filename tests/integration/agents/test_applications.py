@@ -163,9 +163,10 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         guide = workers.run_guide("Wrap an MCP server's tools", tool=tool, partial=partial, **names)
         arguments = [str(MAIL_SERVER), str(self.file)]
 
-        async def run(held):
+        async def run(held, **options):
             parameters = {"command": sys.executable, "args": arguments}
-            async with guide["Server"](parameters, client_session_timeout_seconds=60) as server:
+            options["client_session_timeout_seconds"] = 60
+            async with guide["Server"](parameters, **options) as server:
                 agent = self.openai_agent(mcp_servers=[server])
                 return (await agents.Runner.run(agent, held.name)).final_output
 
@@ -173,6 +174,8 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         self.assertIn(self.file.read_text().strip(), outcome)
         for error in RuntimeError, EffectUnknown:
             self.assertRaises(error, self.run_job, run, name="bounce")
+        with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
+            self.run_job(partial(run, max_retry_attempts=1), name="bob")
         self.assertEqual(len(self.file.read_text().split()), 2)
 
     def test_time_in_the_instructions_is_recorded(self):

@@ -42,7 +42,7 @@ TIMES = (
 )
 
 
-class RecordingTest(ModelTestCase):
+class RecordingTestCase(ModelTestCase):
     def setUp(self):
         super().setUp()
 
@@ -74,6 +74,28 @@ class RecordingTest(ModelTestCase):
         (line,) = [each for each in output.getvalue().splitlines() if each.endswith(option)]
         self.assertEqual(main(line[line.index("leases resolve") :].split()[1:]), 0)
 
+    def refund_or_voucher(self, error, report, **options):
+        """Return a handler whose refund fails once, which makes its model choose a voucher."""
+        errors = [error]
+
+        @tool(once_per=[], **options)
+        def refund():
+            if errors:
+                raise errors.pop()
+            self.calls.append("refund")
+
+        def handler(held):
+            try:
+                refund()
+            except type(error) as failure:
+                report(str(failure))
+                return str(failure)
+            return "refunded"
+
+        return handler
+
+
+class RecordingTest(RecordingTestCase):
     def test_reply_is_replayed_only_for_the_same_url_and_body(self):
         first = self.attempt(lambda held: self.ask())
         for other in {"text": "other"}, {"temperature": 1}, {"path": "chat/completions?v=2"}:
@@ -186,26 +208,6 @@ class RecordingTest(ModelTestCase):
         self.run_suggestion("--accept")
         self.assertRaisesRegex(GiveUp, "search", self.run_job, handler)
 
-    def refund_or_voucher(self, error, report, **options):
-        """Return a handler whose refund fails once, which makes its model choose a voucher."""
-        errors = [error]
-
-        @tool(once_per=[], **options)
-        def refund():
-            if errors:
-                raise errors.pop()
-            self.calls.append("refund")
-
-        def handler(held):
-            try:
-                refund()
-            except type(error) as failure:
-                report(str(failure))
-                return str(failure)
-            return "refunded"
-
-        return handler
-
     def test_refusal_that_a_reply_has_answered_is_replayed(self):
         in_tool = tool(once_per=[], repeat=True)(self.ask)
         hidden = partial(self.report, "sorry", name="refund")
@@ -220,17 +222,6 @@ class RecordingTest(ModelTestCase):
 
         handler = self.refund_or_voucher(NotPerformed("busy"), run_another_agent)
         self.assertEqual([self.attempt(handler) for _ in range(2)], ["busy", "refunded"])
-
-    def test_work_that_skips_a_reply_on_which_it_has_acted_logs_a_warning(self):
-        handler = self.refund_or_voucher(
-            NotPerformed("busy"), lambda _: self.pay(self.ask("What now?"))
-        )
-        self.attempt(handler)
-        with self.assertNoLogs("leasekit", "WARNING"):
-            self.attempt(handler)
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            self.run_job(handler)
-        self.assertIn("without replaying", logs.output[0])
 
     def test_output_of_the_same_tool_for_other_arguments_answers_no_refusal(self):
         @tool(once_per=["order"])
@@ -365,20 +356,6 @@ class RecordingTest(ModelTestCase):
         for name, second in zip(reactions, [503, 503, 200, 200, 200], strict=True):
             self.fail_primary_once(lambda: httpx2.Response(503))
             self.assertEqual([self.attempt(handler, name=name) for _ in range(2)], [503, second])
-
-    def test_copy_of_a_changed_output_is_a_conflict(self):
-        def handler(held):
-            output = f"stock: {held.epoch}\n"
-            self.report(output, ignored=["search"])
-            self.pay(self.ask(f"The first agent has found {json.dumps(output)}."))
-
-        self.attempt(handler)
-        self.assertRaisesRegex(GiveUp, "a copy of a tool's output", self.run_job, handler)
-        self.assertEqual(len(self.calls), 1)
-        self.run_suggestion("--accept")
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            self.run_job(handler)
-        self.assertIn("can act twice", logs.output[-1])
 
     def test_only_a_reply_on_which_no_tool_has_acted_can_be_discarded(self):
         @tool(once_per=[])
