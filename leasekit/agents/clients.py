@@ -13,9 +13,11 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from functools import cache, partial
 from typing import Any, Final
 
-from leasekit.agents import requests
+from leasekit.agents import replies, requests
 from leasekit.agents.exchange import Exchange, read_response
 from leasekit.agents.model_call import ModelCall, find_gate
+from leasekit.effects.encoding import digest
+from leasekit.effects.steps import steps_of
 from leasekit.events.logger import warn_once
 from leasekit.lease.synchronous import run_synchronously
 
@@ -81,6 +83,13 @@ class _Recorder:
             body = requests.load_body(await request.aread() if is_async else request.read())
         elif gate and path.endswith(requests.UNSUPPORTED_PATHS):
             warn_once(UNSUPPORTED_WARNING, path)
+        elif gate and path.endswith(requests.CONVERSATIONS_PATH) and not is_stream:
+            creation = await request.aread() if is_async else request.read()
+            response = await send(stream=False)
+            if conversation := replies.load_object(response.content).get("id"):
+                departures = steps_of(gate).departures
+                departures.new_conversations[str(conversation)] = digest(repr(creation))
+            return response
         if gate is None or body is None:
             return await send(stream=is_stream)
         call = ModelCall(gate, is_async=is_async)

@@ -6,6 +6,7 @@ coroutines that suspend only for an asynchronous client; see `run_synchronously`
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -16,12 +17,14 @@ from leasekit.agents.reactions import find_reaction, to_words
 from leasekit.agents.replies import Reply
 from leasekit.blocks.held import enclosing_work, gate_of
 from leasekit.effects import graph_runs, protocol, store
-from leasekit.effects.binding import Binding, BoundStep, ModelRequest, Refusal
+from leasekit.effects.binding import Binding, BoundStep, Digests, ModelRequest, Refusal
+from leasekit.effects.call_site import CallSite
 from leasekit.effects.departures import departure_error
 from leasekit.effects.encoding import digest
 from leasekit.effects.recording import Failure, Slot
 from leasekit.effects.starts import INTERRUPT
 from leasekit.effects.step_call import StepCall
+from leasekit.effects.tool_call import ToolCall
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
 from leasekit.events.logger import get_logger
 from leasekit.jobs import values
@@ -67,6 +70,7 @@ class ModelCall(StepCall):
         gate.calls.has_async_tools |= is_async
         self._recording = self._steps.recording
         self._slot: Slot | None = None  # until it has delivered a reply
+        self._began_at, self._previous_reply = time.monotonic(), self._steps.pace.latest
 
     async def begin(
         self, url: str, body: dict[str, Any], ignored: Collection[str]
@@ -75,14 +79,19 @@ class ModelCall(StepCall):
         with self._deciding():
             await self.admit()
             await self._steps.load(self)
-            recording = self._recording
-            self.request = request = requests.parse(url, body, recording.tool_names, ignored)
+            for each in self.list_ancestors():
+                if isinstance(each, ToolCall):
+                    each.note_request()
+            recording, departures = self._recording, self._steps.departures
+            self.request = request = requests.parse(
+                url, body, recording.tool_names, ignored, departures.new_conversations
+            )
             self._place = place = self.locate()
             compared = {key: request.parts[key] for key in request.compared}
             slot, is_new = recording.take(place, request.outline, compared)
             self._slot, self.step = slot, slot.step
             self.enter_turn()
-            unanswered = self._take_answered_failures()
+            self._find_answered_failures()
             self._stored = ModelRequest(
                 request.parts,
                 place.name,
@@ -93,36 +102,44 @@ class ModelCall(StepCall):
                 failures={},
                 tool_names={},
                 topic=request.topic,
-                causes=self._steps.departures.note_request(place, request.continues, unanswered),
+                continues=departures.note_request(place, request.continues),
             )
             self._call = (await self.new_call(repeat=True))._replace(request=self._stored)
 
             if is_new:
                 await self._check_is_really_new(body)
-            if slot.reply and await self._may_replay(slot.reply, slot.list_differences(compared)):
-                effect = await protocol.run_fenced(self, self._call, store.find)
-                if effect and effect.state == "done":
-                    self._note_changed_outputs(slot)
-                    self._note_delivery(slot)
-                    return replies.unpack(values.decode("a model's reply", effect.result))
+            if slot.reply and (reply := await self._replay(slot, slot.reply, compared)):
+                return reply
             if answered := recording.find_answered(self.step, self.step):
                 return answered.refusal
             self._intent = await protocol.run_fenced(self, self._call, store.begin)
             return None
 
-    def _take_answered_failures(self) -> dict[str, Failure]:
-        """Return the other failures."""
+    async def _replay(self, slot: Slot, stored: BoundStep, compared: Digests) -> Reply | None:
+        if not await self._may_replay(stored, slot.list_differences(compared)):
+            return None
+        if stored.binding.request:
+            is_last = self._recording.is_last(stored)
+            await self._steps.pace.wait(self, stored.binding.request, is_last=is_last)
+        effect = await protocol.run_fenced(self, self._call, store.find)
+        if effect is None or effect.state != "done":
+            return None
+        reply = replies.unpack(values.decode("a model's reply", effect.result))
+        self._note_changed_outputs(slot)
+        self._note_delivery(slot, reply)
+        self._steps.departures.note_replay(self.step, self._place, CallSite(self._gate))
+        return reply
+
+    def _find_answered_failures(self) -> None:
         self._refusals: dict[str, Refusal] = {}
         self._failures: dict[str, Refusal] = {}
-        unanswered = self._recording.list_unanswered(self._place)
-        for identity, failure in unanswered.copy().items():
+        for identity, failure in self._recording.list_unanswered(self._place).items():
             reaction = identity != self.step and find_reaction(self.request, self._place, failure)
             if reaction:
                 answered = self._refusals if reaction.is_certain else self._failures
-                answered[identity] = unanswered.pop(identity).refusal
+                answered[identity] = failure.refusal
                 if failure.is_replay and reaction.output:
                     self._recording.excused.add(digest(reaction.output.describe()))
-        return unanswered
 
     async def _may_replay(self, reply: BoundStep, differences: list[str]) -> bool:
         """Raise GiveUp if neither the recorded reply nor another one is safe."""
@@ -151,8 +168,8 @@ class ModelCall(StepCall):
         words = to_words(outline) if departures.changed_outputs else ""
         if any(each in words for each in departures.changed_outputs.copy()):
             await self._refuse_to_replace(departures.find_replaced(self._place), COPIED_OUTPUT)
-        if self.request.may_be_asked_again:
-            step = departures.find_replaced(self._place, self.request.topic)
+        if self.request.repeated_topics:
+            step = departures.find_asked_again(self._place, self.request.repeated_topics)
             await self._refuse_to_replace(step, CHANGED_HISTORY)
 
     async def _refuse_to_replace(self, step: str | None, problem: str) -> None:
@@ -171,8 +188,13 @@ class ModelCall(StepCall):
             await protocol.note_failure(self, self._call, "its reply was too large to record")
             self._slot = None
             return
+        latest = self._steps.pace.latest
         request = self._stored._replace(
-            refusals=self._refusals, failures=self._failures, tool_names=tool_names
+            refusals=self._refusals,
+            failures=self._failures,
+            tool_names=tool_names,
+            seconds=round(time.monotonic() - self._began_at, 2),
+            overtaken_by="" if latest == self._previous_reply else latest,
         )
         call = self._call._replace(request=request, tick=next(ticks))
         with self._deciding():
@@ -180,12 +202,14 @@ class ModelCall(StepCall):
             await protocol.run_fenced(self, call, commit)
         bound = Binding({}, tick=call.tick, request=request)
         stored = BoundStep("done", call.caller.epoch, True, False, bound)
-        self._note_delivery(Slot(self.step, request.parts, request.task_ids, stored))
+        self._note_delivery(Slot(self.step, request.parts, request.task_ids, stored), reply)
 
-    def _note_delivery(self, slot: Slot) -> None:
+    def _note_delivery(self, slot: Slot, reply: Reply) -> None:
         self._slot = None
         self._recording.note_delivery(self._place, slot, [*self._refusals, *self._failures])
-        self._steps.departures.note_reply(self._place, self.request.history, self.step)
+        keys = self.request.history, reply.find_id()
+        self._steps.departures.note_reply(self.step, self._place, keys)
+        self._steps.pace.note_delivery(self.step)
 
     def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
         """Remember how the request has failed, in case a fallback or a parent agent reacts."""

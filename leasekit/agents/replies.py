@@ -15,6 +15,7 @@ COMPRESSION_LEVEL: Final = 1  # a stream is so repetitive that higher ones gain 
 FINAL_EVENTS: Final = "message_stop", "response.completed", "response.incomplete"
 FAILED_EVENTS: Final = "error", "response.failed", "response.error"
 EVENT_END: Final = re.compile(rb"\r?\n\r?\n|\r\r")
+FIRST_ID: Final = re.compile(rb'"id"\s*:\s*"([^"]+)"')
 # Only an event that matches can end a stream or name a tool, so the others need no parsing.
 MAY_END: Final = re.compile(
     rb'\[DONE\]|finish_reason"\s*:\s*"|error|message_(?:delta|stop)|tool_use'
@@ -27,6 +28,11 @@ class Reply(NamedTuple):
 
     content_type: str
     body: bytes
+
+    def find_id(self) -> str:
+        """Return the first ID in it, which is its own."""
+        match = FIRST_ID.search(self.body)
+        return match[1].decode(errors="replace") if match else ""
 
     def pack(self) -> list[str]:
         """Return the reply as JSON."""

@@ -23,12 +23,12 @@ MODEL_PATHS: Final = (
     ":rawPredict",  # and on Vertex
     ":streamRawPredict",
 )
+CONVERSATIONS_PATH: Final = "/conversations"
 UNSUPPORTED_PATHS: Final = ":generateContent", ":streamGenerateContent", "-with-response-stream"
 # The Agents SDK generates one for each run. It chooses a server, and does not affect the reply.
 ROUTING_FIELD: Final = "prompt_cache_key"
 INSTRUCTION_ROLES: Final = "system", "developer"
-SERVER_HISTORY_FIELDS: Final = "conversation", "previous_response_id"
-HISTORY_FIELDS: Final = "messages", "input", *SERVER_HISTORY_FIELDS
+HISTORY_FIELDS: Final = "messages", "input", "conversation"
 TIMES: Final = "the times in its instructions"
 
 _MONTH: Final = (
@@ -73,9 +73,11 @@ class ParsedRequest(NamedTuple):
     model: str  # with the URL
     is_stream: bool
     history: str  # a digest of its instructions and messages
-    continues: str  # the history to which the model's last reply in it has answered
-    topic: str  # a digest of all but the messages before the user's, if it ends with that
-    may_be_asked_again: bool  # whether that message is also in its history, or can be on the server
+    continues: str  # the ID of the last reply in its history, or else the history before that
+    topic: str  # a digest of its settings and the user's texts, if it ends with one
+    # If it asks again, the topics that its history has had, in order, and whether each has ended
+    # with the same text. The first request of a new conversation on the server has only its own.
+    repeated_topics: dict[str, bool]
 
 
 def load_body(content: bytes) -> dict[str, Any] | None:
@@ -91,9 +93,16 @@ def load_body(content: bytes) -> dict[str, Any] | None:
 
 
 def parse(
-    url: str, body: dict[str, Any], tool_names: Mapping[str, str], ignored: Collection[str]
+    url: str,
+    body: dict[str, Any],
+    tool_names: Mapping[str, str],
+    ignored: Collection[str],
+    new_conversations: dict[str, str],
 ) -> ParsedRequest:
-    """Remove the parts from `body`. `tool_names` has the calls that the server remembers."""
+    """Remove the parts from `body`, and its conversation from `new_conversations`.
+
+    `tool_names` has the calls that the server remembers.
+    """
     body.pop(ROUTING_FIELD, None)
     items = _list_dicts(body.get("messages") or body.get("input"))
     outputs, latest_outputs = _remove_outputs(items, tool_names)
@@ -107,9 +116,16 @@ def parse(
     compared = [TIMES, *(each.describe() for each in outputs if each.name not in ignored)]
     question = _find_question(body, items)
     messages = items or [{"role": "user", "content": question}]
-    *earlier_texts, new_text = _list_user_texts(messages)
     settings = {key: value for key, value in body.items() if key not in HISTORY_FIELDS}
-    is_on_server = any(map(body.get, SERVER_HISTORY_FIELDS))
+    conversation = body.get("conversation")
+    conversation = conversation.get("id") if isinstance(conversation, dict) else conversation
+    creation = new_conversations.pop(str(conversation), None)
+    topic, repeated_topics = _list_topics(
+        messages,
+        [url, settings, instructions[:1], creation or conversation],
+        is_new_conversation=creation is not None,
+    )
+    previous_id = str(body.get("previous_response_id") or "")
     return ParsedRequest(
         outline=_digest_json([url, body]),
         parts={digest(description): _digest_json(each) for description, each in values.items()},
@@ -121,9 +137,9 @@ def parse(
         model=f"{url} {body.get('model')}",
         is_stream=bool(body.get("stream")),
         history=_digest_history(instructions, messages),
-        continues=_digest_history(instructions, _list_before_reply(messages)),
-        topic=new_text and _digest_json([url, settings, instructions[:1], new_text]),
-        may_be_asked_again=bool(new_text) and (is_on_server or new_text in earlier_texts),
+        continues=previous_id or _digest_history(instructions, _list_before_reply(messages)),
+        topic=topic,
+        repeated_topics=repeated_topics,
     )
 
 
@@ -147,17 +163,34 @@ def _list_before_reply(items: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [*dropwhile(_is_from_model, up_to_reply)][::-1]
 
 
-def _list_user_texts(items: list[dict[str, Any]]) -> list[str]:
-    """Return each block of text, and then the empty string unless the items end with one."""
-    texts = [""]
+def _list_user_texts(items: list[dict[str, Any]]) -> tuple[list[str], list[str]]:
+    """Return each block of the user's text, and those that no other item follows."""
+    texts: list[str] = []
+    earlier_count = 0
     for item in items:
-        if item.get("role") == "user":
-            content = item.get("content")
-            blocks = [text_of([each]) for each in _list_dicts(content)]
-            texts += [*filter(None, blocks)] or [text_of(content)]
+        content = item.get("content")
+        blocks = [text_of([each]) for each in _list_dicts(content)] or [text_of(content)]
+        if item.get("role") == "user" and any(blocks):
+            texts += filter(None, blocks)
         elif item.get("role") not in INSTRUCTION_ROLES:
-            texts.append("")
-    return texts
+            earlier_count = len(texts)
+    return texts, texts[earlier_count:]
+
+
+def _list_topics(
+    items: list[dict[str, Any]], settings: object, *, is_new_conversation: bool
+) -> tuple[str, dict[str, bool]]:
+    """Return the fields `topic` and `repeated_topics`."""
+    texts, new_texts = _list_user_texts(items)
+    if not new_texts:
+        return "", {}
+    topic, topics = _digest_json(settings), {}
+    for text in texts:
+        topic = _digest_json([topic, text])
+        topics[topic] = text == new_texts[-1]
+    if all(texts.count(each) > 1 for each in new_texts):
+        return topic, topics
+    return topic, {topic: True} if is_new_conversation else {}
 
 
 def _list_dicts(value: object) -> list[dict[str, Any]]:

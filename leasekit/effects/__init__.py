@@ -25,6 +25,7 @@ refusals      stores and rebuilds the exception of a refused call
 frameworks    the exceptions and the retries of the agent frameworks
 recording     chooses the step of a model's request, and replays the failures that it answered
 departures    stops an attempt that has left the path on which an earlier one has acted
+pace          replays parallel replies in their original order
 handover      passes the steps of an interrupted superstep to the job that resumes it
 starts        tells whether a step has started since a model's reply
 intents       keeps work that has an open intent from publishing and completing

@@ -65,8 +65,10 @@ class ModelRequest(NamedTuple):
     refusals: Mapping[str, Refusal]  # that the reply has answered, by the identity of each call
     failures: Mapping[str, Refusal]  # likewise, but replayed only if a step has started since
     tool_names: Mapping[str, str]  # by the ID of each call, if the server can keep the history
-    topic: str = ""  # that the same question has after another history, if it begins a turn
-    causes: Sequence[str] = ()  # see `departures`
+    topic: str = ""  # see `requests.ParsedRequest`
+    continues: str = ""  # the step of the reply before it in its conversation, if that is known
+    seconds: float = 0  # until the reply was complete
+    overtaken_by: str = ""  # the step of the last other reply in that time
 
 
 class Binding(NamedTuple):

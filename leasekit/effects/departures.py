@@ -1,10 +1,9 @@
 """Tell whether an attempt has left the path on which an earlier one has acted.
 
 A reply is *skipped* if a step has started since it, and this attempt has not replayed it. That
-alone is no fault: a handler can skip the items that it has finished, and a release can change a
-prompt. A reply therefore stores its *causes*: the reply whose conversation it continues, and the
-refusals that precede it. An attempt has departed if it skips a reply although it has ended that
-conversation, or has made such a call after all.
+alone is no fault: a handler can leave out the items that it has finished, and a release can change
+a prompt. The work therefore stops only where the requests show that it does the same task again,
+or less of it. For the other signs of a departure, it logs a warning.
 """
 
 from __future__ import annotations
@@ -18,28 +17,32 @@ from typing import Final, NamedTuple
 from leasekit.backends.base import Session
 from leasekit.effects import store
 from leasekit.effects.binding import BoundStep, ModelRequest
+from leasekit.effects.call_site import CallSite
 from leasekit.effects.encoding import digest
-from leasekit.effects.graph_runs import are_parallel
-from leasekit.effects.recording import Failure, Place, Recording
+from leasekit.effects.graph_runs import Task, are_parallel
+from leasekit.effects.handover import strip_prefix
+from leasekit.effects.recording import Place, Recording
 from leasekit.effects.transitions import Call
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
 from leasekit.events.logger import get_logger
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
-MAX_CAUSES: Final = 10  # the latest refusals, so that a long batch does not store them all
 SKIPPED_WARNING: Final = (
     "%r has ended without replaying a model's reply on which an earlier attempt has acted; if a "
     "prompt varies between attempts, the agent can act twice, or report another outcome"
 )
-ENDED_EARLY: Final = (
-    "this attempt has ended a conversation that an earlier one has continued and acted on; wrap "
-    "what a validator or a loop's condition reads with repeat=True"
+REUSED_WARNING: Final = (
+    "%r has replayed a model's reply, but not the step %r that followed it; if the handler leaves "
+    "out finished items whose requests are equal, another item has got that reply"
 )
-CALLED_AFTER_ALL: Final = (
-    "step {step!r} has taken effect, but an earlier attempt has got its refusal, and has then "
-    "acted on a reply that this one has skipped; return a refusal as the tool's result if your own "
-    "code reacts to it"
+REFUSED_WARNING: Final = (
+    "step %r was refused in an earlier attempt, which has then acted on a model's reply, and now "
+    "it has taken effect; if your own code has reacted to the refusal, both paths have acted"
+)
+ENDED_EARLY: Final = (
+    "the work has ended a conversation that an earlier attempt has continued and acted on; wrap "
+    "what a validator or a loop's condition reads with repeat=True"
 )
 
 
@@ -58,106 +61,137 @@ class Skipped(NamedTuple):
     reply: BoundStep
     request: ModelRequest
 
-    def is_in(self, place: Place) -> bool:
-        """Return whether the code in a place has made its request."""
-        is_parallel = are_parallel(self.request.task_ids, place.task.ids)
-        return self.request.place == place.name and not is_parallel
-
 
 class Departures:
     """What one holder has reached of its recording. Any thread can use it.
 
     Attributes:
         changed_outputs: The texts of the ignored outputs that have differed from the stored ones.
+        new_conversations: By ID, how the work has created each that has yet to get a request.
     """
 
     def __init__(self, recording: Recording) -> None:
         self.changed_outputs: set[str] = set()
+        self.new_conversations: dict[str, str] = {}
         self._recording = recording
-        self._places: dict[str, Place] = {}  # of this holder's requests, by name
-        self._replies: dict[str, list[tuple[str, Place]]] = defaultdict(list)  # by their histories
-        self._continued: set[str] = set()  # the steps of replies
-        self._succeeded: dict[str, str] = {}  # the steps of calls, by their identities
-        self._replayed: set[str] = set()  # the digests of steps
+        self._places: set[str] = set()  # of this holder's requests
+        self._replies: dict[str, list[tuple[str, Place]]] = defaultdict(list)  # by their keys
+        self._last_replays: dict[str, tuple[Place, CallSite]] = {}  # that no request has continued
+        self._replayed_replies: list[BoundStep] = []
+        self._replayed_calls: set[str] = set()  # the digests of their steps
+        self._called: set[str] = set()  # the steps of tools and effects
+        self._has_failed = False
 
-    def note_request(
-        self, place: Place, continues: str, unanswered: Mapping[str, Failure]
-    ) -> list[str]:
-        """Return the causes of a request. `continues` is the history of the preceding one."""
-        self._places[place.name] = place
-        causes = [
-            identity
-            for identity, failure in unanswered.items()
-            if failure.had_no_effect and _runs_again_with(place, failure.place)
-        ][-MAX_CAUSES:]
+    def note_request(self, place: Place, continues: str) -> str:
+        """Return the step of the reply that a request continues, given its history or its ID."""
+        self._places.add(place.name)
         for step, earlier in reversed(self._replies.get(continues, ())):
             if not are_parallel(earlier.task.ids, place.task.ids):
-                self._continued.add(step)
-                return [*causes, step] if _runs_again_with(place, earlier) else causes
-        return causes
+                self._last_replays.pop(step, None)
+                return step if _runs_again_with(place.task, earlier.task) else ""
+        return ""
 
-    def note_reply(self, place: Place, history: str, step: str) -> None:
-        """Note that a request with a history has got its reply."""
-        self._replies[history].append((step, place))
+    def note_reply(self, step: str, place: Place, keys: Iterable[str]) -> None:
+        """Note a reply, with the keys by which a later request can continue it."""
+        for key in filter(None, keys):
+            self._replies[key].append((step, place))
 
-    def note_result(self, identity: str, step: str, *, is_replay: bool) -> None:
+    def note_replay(self, step: str, place: Place, site: CallSite) -> None:
+        """Note that a reply is a recorded one."""
+        if reply := self._recording.earlier.get(step):
+            self._last_replays[step] = place, site
+            self._replayed_replies.append(reply)
+
+    def note_call(self, step: str) -> None:
+        """Note that the work has reached a tool or an effect."""
+        self._called.add(step)
+
+    def note_result(self, step: str, *, is_replay: bool) -> None:
         """Note that a tool or an effect has returned."""
-        self._succeeded[identity] = step
         if is_replay:
-            self._replayed.add(digest(step))
+            self._replayed_calls.add(digest(strip_prefix(step)))
+        elif (earlier := self._recording.earlier.get(step)) and earlier.state == "cleared":
+            is_later = (each.reply.order() > earlier.order() for each in self._list_skipped())
+            if not earlier.was_resolved and any(is_later):
+                get_logger().warning(REFUSED_WARNING, step)
 
-    def find_replaced(self, place: Place, topic: str | None = None) -> str | None:
-        """Return the step of a skipped reply that stands in the way of a new request."""
-        skipped = [each for each in self._list_skipped() if each.is_in(place)]
-        return _find_unaccepted(each for each in skipped if topic in (None, each.request.topic))
+    def find_replaced(self, place: Place) -> str | None:
+        """Return the step of a skipped reply that stands in the way of any new request."""
+        return _find_unaccepted(self._list_skipped(place))
+
+    def find_asked_again(self, place: Place, topics: Mapping[str, bool]) -> str | None:
+        """Return the step of a skipped reply whose question a new request asks again.
+
+        `topics` is as in `ParsedRequest`. A loop that saves its rounds can repeat a later question.
+        """
+        skipped = [each for each in self._list_skipped(place) if each.request.topic in topics]
+        recorded = {each.request.topic for each in skipped}
+        began_with_it = next((topics[each] for each in topics if each in recorded), False)
+        return _find_unaccepted(skipped) if began_with_it else None
+
+    # ---- The end of the work
 
     def watch(self, gate: WriteGate, call: Call) -> None:
-        """Check the work when it ends, unless it has failed before it could reach its replies."""
-
-        def drop_check(error: BaseException) -> None:
-            gate.end_checks.pop(self, None)
-
+        """Check the work when it ends."""
         if self not in gate.end_checks:
             gate.end_checks[self] = partial(self._check_at_end, gate, call)
-            gate.failure_watchers.append(drop_check)
+            gate.failure_watchers.append(self._note_failure)
+
+    def _note_failure(self, error: BaseException) -> None:
+        self._has_failed = True
 
     def _check_at_end(self, gate: WriteGate, call: Call) -> None:
-        """Decide work that would succeed although it has departed."""
-        if gate.calls.decision or gate.calls.unfinished or gate.client.cancellation.reason:
-            return
-        skipped = [
-            s for s in self._list_skipped() if self._replayed.isdisjoint(s.request.enclosing)
-        ]
-        last_replies = {step for each in self._replies.copy().values() for step, _ in each}
-        problems = dict.fromkeys(last_replies - self._continued, ENDED_EARLY)
-        for cause in {cause for each in skipped for cause in each.request.causes}:
-            if cause in self._succeeded:
-                problems[cause] = CALLED_AFTER_ALL.format(step=self._succeeded[cause])
-            caused = (each for each in skipped if cause in each.request.causes)
-            if cause in problems and (step := _find_unaccepted(caused)):
-                _note_conflict_before_ending(gate, call._replace(step=step))
-                gate.calls.decide(departure_error(problems[cause]))
-                return
-        if any(map(self._was_reached, skipped)):
-            get_logger().warning(SKIPPED_WARNING, call.caller.name)
+        calls = gate.calls
+        has_failed = bool(
+            self._has_failed
+            or calls.decision
+            or calls.unfinished
+            or gate.client.cancellation.reason
+        )
+        skipped = self._list_skipped()
+        if step := self._find_ended_early(skipped, has_failed=has_failed):
+            _note_conflict_before_ending(gate, call._replace(step=step))
+            calls.decide(departure_error(ENDED_EARLY))
+        elif not has_failed:
+            self._warn(call.caller.name, skipped)
+        self._last_replays.clear()  # their sites refer to the gate
 
-    def _was_reached(self, skipped: Skipped) -> bool:
+    def _find_ended_early(self, skipped: list[Skipped], *, has_failed: bool) -> str | None:
+        """Work that fails has ended a conversation only if a retry can skip the code around it."""
+
+        def has_ended(request: ModelRequest) -> bool:
+            last = self._last_replays.get(request.continues)
+            if last is None or not self._replayed_calls.isdisjoint(request.enclosing):
+                return False
+            place, site = last
+            return not has_failed or (site.is_recorded() and place.name == request.place)
+
+        return _find_unaccepted(each for each in skipped if has_ended(each.request))
+
+    def _warn(self, name: str, skipped: list[Skipped]) -> None:
         """An attempt can skip a recorded tool or a saved task, but not the code outside those."""
-        if place := self._places.get(skipped.request.place):
-            return skipped.is_in(place)
-        return not (skipped.request.task_ids or skipped.request.enclosing)
+        for _, _, request in skipped:
+            if request.place in self._places or not (request.task_ids or request.enclosing):
+                get_logger().warning(SKIPPED_WARNING, name)
+                return
+        for reply in self._replayed_replies:
+            if (step := self._recording.find_next_result(reply)) and step not in self._called:
+                get_logger().warning(REUSED_WARNING, name, step)
+                return
 
-    def _list_skipped(self) -> list[Skipped]:
+    def _list_skipped(self, place: Place | None = None) -> list[Skipped]:
         return [
-            Skipped(step, reply, reply.binding.request)
+            Skipped(step, reply, request)
             for step, reply in self._recording.list_unused_replies().items()
-            if reply.binding.request and self._recording.find_later_step(reply)
+            if (request := reply.binding.request)
+            and (place is None or request.place == place.name)
+            and self._recording.find_later_step(reply)
         ]
 
 
-def _runs_again_with(place: Place, earlier: Place) -> bool:
-    """Return False if a saver can skip a task although the code around it runs again."""
-    return not place.task.has_saver or len(place.task.ids) <= len(earlier.task.ids)
+def _runs_again_with(task: Task, earlier: Task) -> bool:
+    """Return False if a saver can skip a task although an earlier one runs again."""
+    return not task.has_saver or (earlier.has_saver and len(task.ids) <= len(earlier.ids))
 
 
 def _find_unaccepted(skipped: Iterable[Skipped]) -> str | None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import inspect
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from traceback import walk_tb
 from types import FunctionType, MethodType
@@ -27,16 +29,32 @@ def hides_lost_reply(error: Exception) -> bool:
     return is_from_client and cause is not None and type(cause).__name__ != "ToolError"
 
 
-def check_has_no_retries(tool: str, values: Iterable[object]) -> None:
-    """Raise TypeError if a call gets an MCP server of the Agents SDK that repeats its requests."""
+def check_has_no_retries(tool: str, function: Callable[..., object], ignored: list[object]) -> None:
+    """Raise TypeError if a function uses an MCP server of the Agents SDK that repeats requests."""
     if (module := sys.modules.get("agents.mcp.server")) is None:
         return
-    for value in values:
-        is_function = issubclass(type(value), (partial, FunctionType, MethodType))
-        for each in list_bound_values(value) if is_function else [value]:
-            if issubclass(type(each), module.MCPServer) and vars(each).get("max_retry_attempts"):
-                raise TypeError(
-                    f"{tool} was not called, because its MCP server retries a request that has "
-                    "failed, which can act twice; remove max_retry_attempts, or pass repeat=True "
-                    "if the server's tool is safe to repeat"
-                )
+    for each in _list_used_objects(function, ignored):
+        if issubclass(type(each), module.MCPServer) and vars(each).get("max_retry_attempts"):
+            raise TypeError(
+                f"{tool} was not called, because its MCP server retries a request that has failed, "
+                "which can act twice; remove max_retry_attempts, or pass repeat=True if the "
+                "server's tool is safe to repeat"
+            )
+
+
+def _list_used_objects(function: Callable[..., object], ignored: list[object]) -> list[object]:
+    """Return what a function gets, and the globals and the attributes that its code names."""
+    inner = inspect.unwrap(function)
+    names = getattr(getattr(inner, "__code__", None), "co_names", ())
+    namespace = getattr(inner, "__globals__", {})
+    found = [function, *ignored, *(namespace[name] for name in names if name in namespace)]
+    seen: set[int] = set()
+    for each in found:
+        if id(each) not in seen:
+            seen.add(id(each))
+            with suppress(Exception):  # it has no attributes of its own
+                if issubclass(type(each), (partial, FunctionType, MethodType)):
+                    found += list_bound_values(each)
+                else:
+                    found += (vars(each)[name] for name in names if name in vars(each))
+    return found

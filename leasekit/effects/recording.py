@@ -10,9 +10,11 @@ A reply also stores the failures that it has answered, so that a replay meets th
 from __future__ import annotations
 
 import threading
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from leasekit.effects.binding import INHERITED_EPOCH, BoundStep, Digests, Refusal
@@ -85,18 +87,20 @@ class Recording:
 
     Attributes:
         has_requests: Whether the work is known to have made a request, in any attempt.
+        earlier: The steps of the earlier attempts.
         tool_names: By the ID of each call in a reply, if the server can keep the history.
         excused: The keys of the parts that differ because a replayed exception has another text.
     """
 
     def __init__(self, epoch: int) -> None:
         self.has_requests = False
+        self.earlier: dict[str, BoundStep] = {}
         self.tool_names: dict[str, str] = {}
         self.excused: set[str] = set()
         self._epoch = epoch
         self._start_ticks: dict[Sequence[Sequence[str]], int] = {}  # by the IDs of each task
-        self._earlier: dict[str, BoundStep] = {}
         self._starts = Starts({}, includes_refused=True)
+        self._order: list[tuple[tuple[int, int], str]] = []  # of the earlier steps
         self._unused: dict[str, dict[str, Slot]] = defaultdict(dict)  # by family and step
         self._sizes: Counter[str] = Counter()  # of the families
         self._runs: dict[str, _TaskRun] = {}
@@ -107,11 +111,10 @@ class Recording:
 
     def load(self, stored: Mapping[str, BoundStep]) -> None:
         """Note the steps of the earlier attempts. A further call adds those that are new."""
-        added = {
-            k: v for k, v in stored.items() if v.epoch < self._epoch and k not in self._earlier
-        }
-        self._earlier.update(added)
-        self._starts = Starts(self._earlier, includes_refused=True)
+        added = {k: v for k, v in stored.items() if v.epoch < self._epoch and k not in self.earlier}
+        self.earlier.update(added)
+        self._starts = Starts(self.earlier, includes_refused=True)
+        self._order = sorted((step.order(), name) for name, step in self.earlier.items())
         for name in sorted(added, key=lambda name: (len(name), name)):  # by number
             step = added[name]
             if request := step.binding.request:
@@ -205,11 +208,27 @@ class Recording:
         """Return a step with which an earlier attempt may have acted on a reply."""
         return self._starts.find_later(reply)
 
+    def find_next_result(self, reply: BoundStep) -> str | None:
+        """Return the step that has directly followed a reply, if it is a call that has returned."""
+        step = self._find_next(reply)
+        following = self.earlier.get(step or "")
+        return (
+            step if following and following.state == "done" and not following.has_reply() else None
+        )
+
+    def is_last(self, reply: BoundStep) -> bool:
+        """Return whether no step of an earlier attempt has followed one of their replies."""
+        return reply.epoch != INHERITED_EPOCH and self._find_next(reply) is None
+
+    def _find_next(self, reply: BoundStep) -> str | None:
+        index = bisect_right(self._order, reply.order(), key=itemgetter(0))
+        return self._order[index][1] if index < len(self._order) else None
+
     def list_unused_replies(self) -> dict[str, BoundStep]:
         """Return the replies of the earlier attempts that no request has taken, by their steps."""
         with self._lock:
             unused = [each for family in self._unused.values() for each in family.values()]
-        return {s.step: s.reply for s in unused if s.reply and s.step in self._earlier}
+        return {s.step: s.reply for s in unused if s.reply and s.step in self.earlier}
 
     def is_accepted(self, reply: BoundStep, differences: Collection[str]) -> bool:
         """A part that an operator has accepted also differs in the requests that follow."""
@@ -231,7 +250,7 @@ class Recording:
 
     def find_answered(self, identity: str, step: str) -> Answered | None:
         """Return how a call has failed in an earlier attempt, if it must do so again."""
-        answered, stored = self._answered.get(identity), self._earlier.get(step)
+        answered, stored = self._answered.get(identity), self.earlier.get(step)
         if answered is None or (stored and 0 < stored.binding.retry_epoch >= answered.epoch):
             return None
         if stored and stored.state == "done" and stored.binding.identity == identity:

@@ -10,6 +10,7 @@ from leasekit.effects import graph_tasks, protocol, store
 from leasekit.effects.departures import Departures
 from leasekit.effects.earlier_steps import EarlierSteps
 from leasekit.effects.handover import TurnSteps
+from leasekit.effects.pace import Pace
 from leasekit.effects.recording import Recording
 from leasekit.jobs.operations import OperationScope
 from leasekit.lease.calls import ActiveCall
@@ -30,6 +31,7 @@ class Steps:
         turns: The steps of its turn on each LangGraph thread, with the latest last.
         recording: The model's replies, and the failures that they answer. Call `load` first.
         departures: What the holder has reached of that recording.
+        pace: The order of its replies.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
     """
 
@@ -44,6 +46,7 @@ class Steps:
         self.turns: dict[str, TurnSteps] = {}
         self.recording = Recording(epoch)
         self.departures = Departures(self.recording)
+        self.pace = Pace()
         self.earlier = EarlierSteps({})
         self._is_loaded = epoch == 1
         self._lock = threading.Lock()

@@ -33,6 +33,8 @@ class ToolCall(FunctionCall):
     is_tool = True
     _harmless: Exception | None = None  # the exception that does not itself decide
     _is_awaited = True
+    _is_agent = False  # whether it has asked a model
+    _was_abandoned = False  # by a caller that has gone on without it
 
     async def perform_in_task(self) -> Any:
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
@@ -52,8 +54,22 @@ class ToolCall(FunctionCall):
                 task.cancel()
                 if task.was_left_behind and not self._steps.has_started(self.step):
                     self.calls.unfinished = self.calls.unfinished or self._still_running_error()
+            elif not (task.done() or task.was_left_behind or self.is_stopping()):
+                self._was_abandoned = self.calls.phase is Phase.RUNNING
+                self._cancel_abandoned_agent()
             if self.thread_id is None:
                 self.end()
+
+    def note_request(self) -> None:
+        """Note that its function is asking a model."""
+        self._is_agent = True
+        if self._was_abandoned and self.loop:
+            self.loop.call_soon_threadsafe(self._cancel_abandoned_agent)
+
+    def _cancel_abandoned_agent(self) -> None:
+        """A sub-agent that has timed out would act beside the parent that has replaced it."""
+        if self._is_agent and self._was_abandoned and self.may_repeat and self.cancel:
+            self.cancel()
 
     def decide(self, error: Exception) -> None:
         """Also keep a retry from skipping the call, unless the work may have abandoned it."""

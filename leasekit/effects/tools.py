@@ -184,8 +184,9 @@ class _Tool:
         self._gate = gate
         self._definition = definition
         self._options, self._name = definition.options, definition.name
-        # A program for 0.21.0 can give `Held.tool` a server that retries.
-        self._refuses_retries = is_shared and not (self._options.repeat or self._options.key)
+        # Its checks do not apply to `Held.tool`, which programs for 0.21.0 use.
+        self._acts_once = is_shared and not self._options.repeat
+        self._latest_step = ""
         self._invalid_step = f"{self._name}(?)"  # is owed for a call that names no step
         self._unstarted: dict[int, Callable[[], object]] = {}  # by tick, what ends each watch
 
@@ -218,6 +219,18 @@ class _Tool:
                 "two objects, partials or closures have called one step of the tool %s, which acts "
                 "only once; if both must act, give each its own __name__, or add a parameter that "
                 "tells them apart to once_per",
+                self._name,
+            )
+
+    def _warn_of_return(self, step: str) -> None:
+        """Switching something on, off and on again leaves it off."""
+        steps, latest, self._latest_step = steps_of(self._gate), self._latest_step, step
+        is_repeated = step in steps.call_ticks and steps.has_started(step)
+        if self._acts_once and is_repeated and step != latest:
+            warn_once(
+                "the tool %s was called again with the same values in once_per after a call with "
+                "others, and only replays its result; if both must act, add a parameter that tells "
+                "them apart, such as the ID of the model's call",
                 self._name,
             )
 
@@ -280,14 +293,15 @@ class _Tool:
                 self._name, compared, definition.defaults, options.once_per, work_seconds
             )
             result_type = definition.result_type
-            if self._refuses_retries:
+            if self._acts_once and not options.key:
                 ignored = [bound.arguments[name] for name in options.ignore]
-                frameworks.check_has_no_retries(self._name, [definition.function, *ignored])
+                frameworks.check_has_no_retries(self._name, definition.function, ignored)
         except TypeError as error:  # a framework would pass it to the model, which cannot help
             self.decide(error)
             raise
 
         self._warn_of_shared_step(step, bound.arguments)
+        self._warn_of_return(step)
         steps_of(self._gate).call_ticks[step] = next(ticks)
         function = partial(definition.function, *args, **kwargs)  # `graph_tasks` can search this
 

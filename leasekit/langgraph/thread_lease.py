@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import copy
+import time
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from leasekit.backends.base import Session, worker_id
-from leasekit.backends.retry import DATABASE_ERRORS
+from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS
 from leasekit.blocks.held import Held, gate_of
 from leasekit.effects import protocol
+from leasekit.effects.encoding import digest
 from leasekit.errors import Done, Retry, Taken
 from leasekit.jobs.operations import read_name_states
 from leasekit.lease import grants
+from leasekit.lease.calls import Phase
 from leasekit.lease.client import LeaseClient
 
 WAIT_SECONDS: Final = 1.0
@@ -33,15 +36,11 @@ class ThreadLease:
         self.gate = gate_of(held)
         self._client: LeaseClient | None = None
 
-    async def acquire(self) -> Held:
+    async def acquire(self, turn_id: str) -> Held:
         """Return a holder that has this lease, and everything else of the job, or raise Retry."""
         if self.thread_id == self._held.name:
             return self._held
-        try:
-            self._client = client = await protocol.run_with_retries(self.driver, self._claim)
-        except Taken as taken:
-            reason = f"waiting for {taken.owner!r}, which holds {self.thread_id!r}"
-            raise Retry(after=WAIT_SECONDS, reason=reason) from None
+        self._client = client = await self._claim_after_own_attempt(f"turn {digest(turn_id)} on ")
         self.gate.scheduler.add(client)
         self.gate.end_checks[self] = self._stop_renewal
         holder = Held(client.lease.resource, client.initial_epoch, self._held.lost, None)
@@ -49,9 +48,23 @@ class ThreadLease:
         gate.client, gate.kind, gate.states = client, "recurring", {}
         return holder
 
-    def _claim(self, session: Session) -> LeaseClient:
+    async def _claim_after_own_attempt(self, owner_prefix: str) -> LeaseClient:
+        """Wait here for a dead worker's lease, because Retry counts while an intent is open."""
+        deadline = time.monotonic() + self.gate.client.ttl_ms / 1000 + WAIT_SECONDS
+        claim = partial(self._claim, owner_prefix + worker_id())
+        while True:
+            try:
+                return await protocol.run_with_retries(self.driver, claim)
+            except Taken as taken:
+                is_own = taken.owner.startswith(owner_prefix) and time.monotonic() < deadline
+                if not is_own or self.driver.is_stopping() or self.gate.calls.phase > Phase.RUNNING:
+                    reason = f"waiting for {taken.owner!r}, which holds {self.thread_id!r}"
+                    raise Retry(after=WAIT_SECONDS, reason=reason) from None
+            await self.driver.sleep(POLL_SECONDS)
+
+    def _claim(self, owner: str, session: Session) -> LeaseClient:
         job = self.gate.client
-        claim = partial(grants.claim, session, owner=worker_id(), ttl_ms=job.ttl_ms)
+        claim = partial(grants.claim, session, owner=owner, ttl_ms=job.ttl_ms)
         try:
             lease, _ = claim(resource=self.thread_id, is_recorded=False)
         except Done:

@@ -144,13 +144,13 @@ class TurnContextManager:
         await self._saver.set_up()
         await self._wait_for_owner(await self._saver.call(self._create_and_read), scope)
 
-        access = FencedAccess(self._saver.original, await self._lease.acquire())
+        turn_id = scope.operation_id(self._step)
+        access = FencedAccess(self._saver.original, await self._lease.acquire(turn_id))
         stored = await access.write(lambda adapter, _: turn_table.read(adapter, self._thread_id))
         await self._wait_for_owner(stored, scope)
         saver, is_async = self._saver.original, self._saver.is_async
         latest = await saver.aget_tuple(self.config) if is_async else saver.get_tuple(self.config)
 
-        turn_id = scope.operation_id(self._step)
         if stored and stored.owner == scope:
             self._check_is_unchanged(stored, latest, turn_id)
             row, previous = stored._replace(epoch=self._held.epoch), None

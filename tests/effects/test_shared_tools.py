@@ -109,6 +109,17 @@ class SharedToolTest(EffectTestCase):
         given_up = asyncio.run(coroutines.work(handler, attempts=1, db=os.environ["LEASES_DB"]))
         self.assertEqual(given_up, ["forgetful"])
 
+    def test_return_to_an_earlier_step_logs_a_warning(self):
+        @tool(once_per=["mode"])
+        def switch_heating(mode):
+            return mode
+
+        with self.assertNoLogs("leasekit", "WARNING"):
+            run_job(lambda held: [*map(switch_heating, ["on", "on", "off"])])
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            run_job(lambda held: [*map(switch_heating, ["on", "off", "on"])])
+        self.assertIn("switch_heating", logs.output[0])
+
     def test_invalid_option_is_refused_at_the_definition(self):
         self.assertRaises(TypeError, tool, once_per="to")
         self.assertRaises(ValueError, tool(once_per=["missing"]), self.send)

@@ -6,6 +6,7 @@ import sys
 from datetime import datetime
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import agents
 import httpx2
@@ -37,6 +38,7 @@ from tests.project.documentation import blocks_by_heading
 from tests.support.releases import extract_release
 
 MAIL_SERVER = Path(__file__).with_name("mail_server.py")
+RETRYING_SERVER = MCPServerStdio({"command": "unused"}, max_retry_attempts=1)
 SDK = {"base_url": URL, "api_key": "unused"}
 
 
@@ -177,6 +179,23 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
             self.run_job(partial(run, max_retry_attempts=1), name="bob")
         self.assertEqual(len(self.file.read_text().split()), 2)
+
+    def test_server_that_retries_is_refused_unless_the_tool_is_repeatable_or_released(self):
+        def from_global(context):
+            return RETRYING_SERVER.name
+
+        def from_context(context):
+            return context.services.mail.name
+
+        def run(wrap, function):
+            context = SimpleNamespace(services=SimpleNamespace(mail=RETRYING_SERVER))
+            return wrap(once_per=[], ignore=["context"])(function)(context)
+
+        for function in from_global, from_context:
+            with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
+                self.run_job(lambda _, each=function: run(tool, each))
+        self.run_job(lambda held: run(held.tool, from_global), name="released")
+        self.run_job(lambda _: run(partial(tool, repeat=True), from_global), name="repeatable")
 
     def test_time_in_the_instructions_is_recorded(self):
         guide = workers.run_guide("Record the model's calls", tool=tool, datetime=datetime)

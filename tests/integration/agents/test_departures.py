@@ -5,18 +5,22 @@ import json
 from contextlib import suppress
 
 import agents
+import httpx2
 import pydantic_ai
+from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, StateGraph
 from langgraph.types import Send
 from pydantic_ai.models.openai import OpenAIChatModel, OpenAIResponsesModel
 from pydantic_ai.providers.openai import OpenAIProvider
 
-from leasekit import GiveUp, NotPerformed, hold, retry
-from leasekit.agents import current, tool
+from leasekit import GiveUp, NotPerformed, Retry, hold, resolve, retry
+from leasekit.agents import current, http_client, tool
 from tests.integration.agents.graphs import CONFIG
+from tests.integration.agents.models import URL
+from tests.integration.agents.protocols import new_id
 from tests.integration.agents.test_applications import SDK, ApplicationTestCase
 from tests.integration.agents.test_recording import RecordingTestCase
-from tests.integration.agents.turns import State, in_sequence
+from tests.integration.agents.turns import State, failing_once, in_sequence
 from tests.integration.support.backend import PostgresMixin
 
 
@@ -29,8 +33,11 @@ class DepartureTest(RecordingTestCase):
         ]
         return self.post(messages=messages, **fields)
 
+    def go_on(self, reply, question="question", **fields):
+        self.pay(self.chat(question, reply, "Try again.", **fields))
+
     def converse(self, question="question"):
-        self.pay(self.chat(question, self.chat(question), "Try again."))
+        self.go_on(self.chat(question), question)
 
     def assert_stops_until_accepted(self, handler, reason):
         self.attempt(handler)
@@ -52,11 +59,78 @@ class DepartureTest(RecordingTestCase):
 
         self.assertEqual(self.assert_stops_until_accepted(handler, "a copy of a tool's output"), 1)
 
+    def ask_in_new_conversation(self, *questions, **creation):
+        transport = httpx2.MockTransport(lambda _: httpx2.Response(200, json={"id": new_id()}))
+        created = http_client(transport=transport).post(f"{URL}/conversations", json=creation)
+        for text in questions:
+            self.pay(self.post("responses", input=text, conversation=created.json()["id"]))
+
     def test_new_conversation_on_the_server_stops_before_a_second_call(self):
         def handler(held):
-            self.pay(self.post("responses", input="question", conversation=str(held.epoch)))
+            self.ask_in_new_conversation("question")
 
         self.assertEqual(self.assert_stops_until_accepted(handler, "another history"), 1)
+
+    def test_items_can_share_a_question(self):
+        def handler(held):
+            item = f"ticket {held.epoch}"
+            self.ask_in_new_conversation(item, "Draft it.")
+            self.ask_in_new_conversation("Draft it.", items=[item])
+            self.pay(self.post("responses", input="Draft it.", conversation=item))
+            self.pay(self.post("responses", input="Draft it.", previous_response_id=item))
+            history.extend([[{"text": item}, {"text": "Draft it."}], "a draft"])
+            self.pay(self.chat(*history[:-1]))
+
+        history = []
+        self.attempt(handler), self.attempt(handler)
+
+    def test_loop_that_saves_its_rounds_can_repeat_its_question(self):
+        self.attempt(lambda held: self.converse())
+        self.run_job(lambda held: self.chat("question", "a", "Try again.", "b", "Try again."))
+
+    def test_conversation_on_the_server_that_ends_early_does_not_succeed(self):
+        def handler(held):
+            first = self.post("responses", input="question")
+            if held.epoch == 1:
+                self.pay(self.post("responses", input="Try again.", previous_response_id=first))
+
+        self.assert_stops_until_accepted(handler, "has ended a conversation")
+
+    def test_saved_node_that_has_ended_a_conversation_early_stops_work_that_fails_later(self):
+        def validate(state):
+            reply = self.chat("question")
+            if current().epoch == 1:
+                self.go_on(reply)
+                raise OSError
+
+        graph = in_sequence(validate, failing_once()).compile(self.open_saver())
+        self.assertRaises(OSError, self.run_job, lambda held: graph.invoke({"log": []}, CONFIG))
+        self.assertRaises(GiveUp, self.run_job, lambda held: graph.invoke(None, CONFIG))
+
+    def test_failure_between_two_nodes_ends_no_conversation(self):
+        def handler(held):
+            def ask(state):
+                return {"log": [self.chat("question")]}
+
+            def go_on(state):
+                if held.epoch > 1:
+                    raise OSError
+                self.go_on(*state["log"])
+
+            in_sequence(ask, go_on).compile(InMemorySaver()).invoke({"log": []}, CONFIG)
+
+        self.attempt(handler)
+        self.assertRaises(OSError, self.run_job, handler)
+
+    def test_next_item_that_gets_the_reply_of_a_finished_one_logs_a_warning(self):
+        def handler(held):
+            self.ask()
+            held.effect(f"publish {held.epoch}", str)
+
+        self.attempt(handler)
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.run_job(handler)
+        self.assertIn("'publish 1'", logs.output[0])
 
     def test_accepted_history_does_not_excuse_a_later_attempt(self):
         def handler(held):
@@ -78,16 +152,39 @@ class DepartureTest(RecordingTestCase):
         for texts, fields in (
             (["no", "done", "no"], {}),
             (["yes", "failed", "yes"], {"temperature": 1}),
+            (["yes", "failed", "yes"], {"system": "You are another agent."}),
             (["another document", "read", "yes"], {}),
         ):
             self.attempt(lambda held, texts=texts, fields=fields: self.chat(*texts, **fields))
-        self.assertEqual(len(self.requests), 5)
+        self.assertEqual(len(self.requests), 6)
 
     def test_work_that_ends_a_conversation_early_does_not_succeed(self):
         def handler(held):
-            return self.converse() if held.epoch == 1 else self.chat("question")
+            reply = self.chat("question")
+            if held.epoch == 1:  # in a graph without a saver
+                in_sequence(lambda _: self.go_on(reply)).compile().invoke({"log": []})
 
         self.assert_stops_until_accepted(handler, "has ended a conversation")
+
+    def test_enclosing_tool_that_ends_a_conversation_early_does_not_succeed(self):
+        @tool(once_per=[], repeat=True)
+        def delegate():
+            reply = self.chat("question")
+            if current().epoch == 1:
+                self.go_on(reply)
+                raise OSError
+
+        self.assertRaises(OSError, self.run_job, lambda held: delegate())
+        self.assertRaises(GiveUp, self.run_job, lambda held: delegate())
+
+    def test_resumed_loop_can_repeat_its_question(self):
+        def ask_again(state):
+            return {"log": [self.chat("fix it", "fixed", "fix it")]}
+
+        nodes = lambda _: self.pay(self.chat("fix it")), failing_once(), ask_again
+        graph = in_sequence(*nodes).compile(self.open_saver())
+        self.assertRaises(OSError, self.run_job, lambda held: graph.invoke({"log": []}, CONFIG))
+        self.run_job(lambda held: graph.invoke(None, CONFIG))
 
     def test_hold_that_ends_a_conversation_early_is_not_done(self):
         with suppress(OSError), hold("report", once=True):
@@ -100,28 +197,61 @@ class DepartureTest(RecordingTestCase):
         self.assertEqual(len(self.calls), 1)
 
     def test_work_that_fails_during_a_replay_keeps_its_own_error(self):
+        @tool(once_per=[], refusals=[Retry])
+        def notify():
+            raise Retry(0, "approval")
+
         self.attempt(lambda held: self.converse())
         self.attempt(lambda held: self.chat("question"))
+        with self.assertRaisesRegex(Retry, "approval"):
+            self.run_job(lambda held: [self.chat("question"), self.assertRaises(Retry, notify)][0])
         self.run_job(lambda held: self.converse())
 
-    def test_call_that_succeeds_after_its_refusal_was_acted_on_is_no_success(self):
-        delegate = tool(once_per=[], repeat=True)(self.converse)
-        handler = self.refund_or_voucher(NotPerformed("busy"), lambda _: delegate())
-        self.assert_stops_until_accepted(handler, r"'refund\(\)' has taken effect")
-
-    def test_refusal_and_a_recorded_agent_that_does_not_depend_on_it_are_no_departure(self):
-        graph = in_sequence(lambda state: self.converse("graph")).compile(self.open_saver())
-        delegate = tool(once_per=[], repeat=True)(self.converse)
-        refund = self.refund_or_voucher(NotPerformed("busy"), str)
+    def test_call_that_succeeds_after_the_work_has_reacted_to_its_refusal_logs_a_warning(self):
+        def refund(key):
+            if current().epoch == 1:
+                raise NotPerformed
 
         def handler(held):
-            refund(held)
-            delegate()
-            graph.invoke({"log": []} if held.epoch == 1 else None, CONFIG)
+            try:
+                held.effect("refund", refund)
+            except NotPerformed:
+                tool(once_per=[], repeat=True)(self.converse)()
+
+        self.attempt(handler)
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.run_job(handler)
+        self.assertIn("'refund' was refused", logs.output[0])
+
+    def test_recorded_tool_or_saved_graph_that_continues_a_conversation_is_no_departure(self):
+        builder = in_sequence(lambda state: self.go_on(*state["log"], "graph"))
+        graph = builder.compile(self.open_saver())
+        delegate = tool(once_per=[], repeat=True)(self.go_on)
+        unsaved = in_sequence(lambda _: None, lambda _: {"log": [self.chat("graph")]}).compile()
+
+        def handler(held):
+            delegate(self.chat("question"))
+            (reply,) = unsaved.invoke({"log": []})["log"]
+            graph.invoke({"log": [reply]} if held.epoch == 1 else None, CONFIG)
 
         self.attempt(handler)
         with self.assertNoLogs("leasekit", "WARNING"):
             self.run_job(handler)
+
+    def test_operator_can_let_an_answered_call_be_made_again(self):
+        handler = self.refund_or_voucher(NotPerformed("busy"), lambda x: self.pay(self.report(x)))
+        self.attempt(handler)
+        resolve("job", "refund()", attempt=1, again=True)
+        self.assertEqual(self.run_job(handler), "refunded")
+
+    def test_skipped_item_does_not_continue_the_conversation_of_another_agent(self):
+        def handler(held):
+            reply = held.epoch == 1 and self.chat("go", system="Ticket 1")
+            self.chat("go", system="Ticket 2")
+            return reply and self.go_on(reply, "go", system="Ticket 1")
+
+        self.attempt(handler)
+        self.run_job(handler)
 
     def test_work_that_skips_finished_items_or_takes_another_turn_logs_a_warning(self):
         self.attempt(lambda held: [self.converse(each) for each in "ab"])

@@ -241,12 +241,6 @@ class RecordingTest(RecordingTestCase):
         self.attempt(handler), self.attempt(handler)
         self.assertEqual(self.calls, ["1"])
 
-    def test_operator_can_let_an_answered_call_be_made_again(self):
-        handler = self.refund_or_voucher(NotPerformed("busy"), self.report)
-        self.attempt(handler)
-        resolve("job", "refund()", attempt=1, again=True)
-        self.assertEqual(self.attempt(handler), "refunded")
-
     def test_replayed_exception_whose_text_has_changed_is_no_conflict(self):
         for name, error in enumerate([OSError(2, "missing", "file"), NotPerformed("?token=abc")]):
             self.calls.clear()

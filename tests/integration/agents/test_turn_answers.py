@@ -21,6 +21,7 @@ from leasekit import (
 from leasekit.agents import current, tool
 from leasekit.langgraph import turn
 from tests.integration.agents.graphs import CONFIG
+from tests.integration.agents.models import URL
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence, reply
 from tests.integration.support.backend import PostgresMixin
 
@@ -215,6 +216,19 @@ class HandoverTest(TurnTestCase):
         forget("b")
         self.assertEqual(self.run_turn("b", Command(resume="sure")), ["a", draft, "yes", "sure"])
         self.assertEqual((self.calls, len(self.requests)), (["a"], 1))
+
+    def test_inherited_tool_can_have_continued_its_nodes_conversation(self):
+        @tool(once_per=[], repeat=True)
+        def draft(plan):
+            return chat(("user", "plan"), ("assistant", plan), ("user", "draft"))
+
+        def chat(*messages):
+            messages = [{"role": role, "content": text} for role, text in messages]
+            return self.client().post(f"{URL}/messages", json={"messages": messages}).json()["id"]
+
+        self.builder = in_sequence(lambda _: {"log": [interrupt(draft(chat(("user", "plan"))))]})
+        self.run_turn("a")
+        self.assertEqual(self.run_turn("b", Command(resume="yes")), ["a", "yes"])
 
     def test_parallel_tasks_that_are_answered_one_at_a_time(self):
         builder = self.builder = StateGraph(State).add_node("ask", self.node)

@@ -1,5 +1,6 @@
 """`turn`: one job is one turn of a thread."""
 
+import threading
 import time
 from contextlib import suppress
 from functools import partial
@@ -72,6 +73,15 @@ class TurnTest(TurnTestCase):
         self.run_turn("a")
         self.builder = in_sequence(reply)
         self.assertEqual(self.run_turn("b"), ["a", "re: a", "b", "re: b"])
+
+    def test_retry_outwaits_the_lease_of_its_own_dead_worker(self):
+        self.builder = in_sequence(failing_once(reply))
+        with mock.patch.object(ThreadLease, "release", mock.AsyncMock()):  # as after a crash
+            self.assertRaises(OSError, self.run_turn, "a")
+        expiry = threading.Timer(0.5, self.expire_leases)
+        expiry.start()
+        self.addCleanup(expiry.join)
+        self.assertEqual(self.run_turn("a"), ["a", "re: a"])
 
     def pause_in_turn(self, meanwhile):
         """Let both leases expire before the first checkpoint, which would renew one."""

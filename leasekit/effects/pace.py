@@ -1,0 +1,42 @@
+"""Keep a replay, which needs no model, from winning a race that the original request has lost."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from leasekit.effects.binding import ModelRequest
+from leasekit.effects.protocol import Driver
+from leasekit.lease.calls import POLL_SECONDS
+
+MAX_SECONDS: Final = 60.0  # a request that seems slower can have been paused
+
+
+class Pace:
+    """The order in which one holder gets its replies.
+
+    Attributes:
+        latest: The step of the latest one.
+    """
+
+    def __init__(self) -> None:
+        self.latest = ""
+        self._delivered: set[str] = set()
+
+    def note_delivery(self, step: str) -> None:
+        """Note that a step has delivered its reply."""
+        self.latest = step
+        self._delivered.add(step)
+
+    async def wait(self, driver: Driver, request: ModelRequest, *, is_last: bool) -> None:
+        """Wait for the reply that has overtaken a request, but no longer than that request took.
+
+        The recording's last reply takes all that time, because other code, such as a guardrail,
+        can have kept the work from acting on it.
+        """
+        deadline = time.monotonic() + min(request.seconds, MAX_SECONDS)
+        may_go = not (is_last or request.overtaken_by)
+        while not (may_go or driver.is_stopping()) and time.monotonic() < deadline:
+            # Sleep once more, so that the other reply's caller runs first.
+            may_go = not is_last and request.overtaken_by in self._delivered
+            await driver.sleep(POLL_SECONDS)
