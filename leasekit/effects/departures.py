@@ -80,7 +80,7 @@ class Departures:
         self._replayed_replies: list[BoundStep] = []
         self._replayed_calls: set[str] = set()  # the digests of their steps
         self._called: set[str] = set()  # the steps of tools and effects
-        self._has_failed = False
+        self._has_failed = self._has_warned_of_refusal = False
 
     def note_request(self, place: Place, continues: str) -> str:
         """Return the step of the reply that a request continues, given its history or its ID."""
@@ -112,7 +112,8 @@ class Departures:
             self._replayed_calls.add(digest(strip_prefix(step)))
         elif (earlier := self._recording.earlier.get(step)) and earlier.state == "cleared":
             is_later = (each.reply.order() > earlier.order() for each in self._list_skipped())
-            if not earlier.was_resolved and any(is_later):
+            if not (self._has_warned_of_refusal or earlier.was_resolved) and any(is_later):
+                self._has_warned_of_refusal = True
                 get_logger().warning(REFUSED_WARNING, step)
 
     def find_replaced(self, place: Place) -> str | None:

@@ -12,6 +12,7 @@ from leasekit.effects.earlier_steps import EarlierSteps
 from leasekit.effects.handover import TurnSteps
 from leasekit.effects.pace import Pace
 from leasekit.effects.recording import Recording
+from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
 from leasekit.lease.calls import ActiveCall
 from leasekit.lease.write_gate import WriteGate
@@ -65,6 +66,7 @@ class Steps:
         with self._lock:
             if self._is_loaded and not again:  # by a parallel call
                 return
+            schema.migrate_once(session)  # the earlier attempts of a hold can have had no step
             stored = store.read_bound_steps(session, name)
             for step, each in stored.items():
                 self.positions.add(step, each.binding)

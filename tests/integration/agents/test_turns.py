@@ -146,10 +146,10 @@ class TurnTest(TurnTestCase):
         self.assertRaisesRegex(RuntimeError, "checkpoint_id", self.run_job, edit_message)
 
     def test_turn_that_begins_during_the_wait_for_the_lease_keeps_the_thread(self):
-        async def begin_another_first(lease):
+        async def begin_another_first(*arguments):
             with mock.patch.object(ThreadLease, "acquire", acquire):
                 self.attempt(self.handler, name="a")
-            return await acquire(lease)
+            return await acquire(*arguments)
 
         acquire = ThreadLease.acquire
         with mock.patch.object(ThreadLease, "acquire", begin_another_first):
