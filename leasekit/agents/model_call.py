@@ -24,7 +24,6 @@ from leasekit.effects.encoding import digest
 from leasekit.effects.recording import Failure, Slot
 from leasekit.effects.starts import INTERRUPT
 from leasekit.effects.step_call import StepCall
-from leasekit.effects.tool_call import ToolCall
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
 from leasekit.events.logger import get_logger
 from leasekit.jobs import values
@@ -45,6 +44,11 @@ CHANGED_HISTORY: Final = (
     "an earlier attempt has asked the same question after another history, and has acted on the "
     "reply; take the history from the previous job's result instead of a session, and create a "
     "server's conversation in a wrapped tool"
+)
+CHANGED_QUESTION: Final = (
+    "the interrupted node makes another request than before, so its answer can approve a reply "
+    "that nobody has seen; wrap what the prompt reads with repeat=True, or call interrupt in a "
+    "node of its own"
 )
 MIN_COPY_LENGTH: Final = 6  # characters; fewer can occur by chance
 
@@ -70,7 +74,7 @@ class ModelCall(StepCall):
         gate.calls.has_async_tools |= is_async
         self._recording = self._steps.recording
         self._slot: Slot | None = None  # until it has delivered a reply
-        self._began_at, self._previous_reply = time.monotonic(), self._steps.pace.latest
+        self._began_at = time.monotonic()
 
     async def begin(
         self, url: str, body: dict[str, Any], ignored: Collection[str]
@@ -79,14 +83,12 @@ class ModelCall(StepCall):
         with self._deciding():
             await self.admit()
             await self._steps.load(self)
-            for each in self.list_ancestors():
-                if isinstance(each, ToolCall):
-                    each.note_request()
             recording, departures = self._recording, self._steps.departures
             self.request = request = requests.parse(
                 url, body, recording.tool_names, ignored, departures.new_conversations
             )
             self._place = place = self.locate()
+            self._previous_reply = self._steps.pace.latest.get(place.name, "")
             compared = {key: request.parts[key] for key in request.compared}
             slot, is_new = recording.take(place, request.outline, compared)
             self._slot, self.step = slot, slot.step
@@ -163,8 +165,9 @@ class ModelCall(StepCall):
                     self._steps.departures.changed_outputs.add(words)
 
     async def _check_is_really_new(self, outline: dict[str, Any]) -> None:
-        """A framework can copy an ignored output, or keep the history of a failed attempt."""
+        """Raise GiveUp if the request would replace a reply that the work must keep."""
         departures = self._steps.departures
+        await self._refuse_to_replace(departures.find_answered(self._place), CHANGED_QUESTION)
         words = to_words(outline) if departures.changed_outputs else ""
         if any(each in words for each in departures.changed_outputs.copy()):
             await self._refuse_to_replace(departures.find_replaced(self._place), COPIED_OUTPUT)
@@ -188,7 +191,7 @@ class ModelCall(StepCall):
             await protocol.note_failure(self, self._call, "its reply was too large to record")
             self._slot = None
             return
-        latest = self._steps.pace.latest
+        latest = self._steps.pace.latest.get(self._place.name, "")
         request = self._stored._replace(
             refusals=self._refusals,
             failures=self._failures,
@@ -209,7 +212,7 @@ class ModelCall(StepCall):
         self._recording.note_delivery(self._place, slot, [*self._refusals, *self._failures])
         keys = self.request.history, reply.find_id()
         self._steps.departures.note_reply(self.step, self._place, keys)
-        self._steps.pace.note_delivery(self.step)
+        self._steps.pace.note_delivery(self._place.name, self.step)
 
     def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
         """Remember how the request has failed, in case a fallback or a parent agent reacts."""

@@ -88,6 +88,7 @@ class Binding(NamedTuple):
     tick: int = 0  # orders the intents and the replies of one epoch, once it has asked a model
     request: ModelRequest | None = None
     identity: str = ""  # of a tool's latest call, if it has a tick; see `StepCall`
+    place: str = ""  # of its latest call, in an agent's work; see `departures`
     marks: Sequence[str] = ()  # see `handover`
     retry_epoch: int = 0  # an operator has allowed calls that have failed up to that epoch
 

@@ -19,26 +19,24 @@ from leasekit.effects import store
 from leasekit.effects.binding import BoundStep, ModelRequest
 from leasekit.effects.call_site import CallSite
 from leasekit.effects.encoding import digest
+from leasekit.effects.frameworks import SUSPENSIONS
 from leasekit.effects.graph_runs import Task, are_parallel
 from leasekit.effects.handover import strip_prefix
-from leasekit.effects.recording import Place, Recording
+from leasekit.effects.recording import OUTERMOST_PLACE, Place, Recording
 from leasekit.effects.transitions import Call
-from leasekit.errors import CONFLICT_PREFIX, GiveUp
+from leasekit.errors import CONFLICT_PREFIX, GiveUp, Retry
 from leasekit.events.logger import get_logger
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 SKIPPED_WARNING: Final = (
-    "%r has ended without replaying a model's reply on which an earlier attempt has acted; if a "
-    "prompt varies between attempts, the agent can act twice, or report another outcome"
-)
-REUSED_WARNING: Final = (
-    "%r has replayed a model's reply, but not the step %r that followed it; if the handler leaves "
-    "out finished items whose requests are equal, another item has got that reply"
+    "%r has ended without replaying the step %r of an earlier attempt; if a prompt, a timeout or "
+    "other code has made it take another path, it can have acted twice, or have used a reply for "
+    "another item"
 )
 REFUSED_WARNING: Final = (
-    "step %r was refused in an earlier attempt, which has then acted on a model's reply, and now "
-    "it has taken effect; if your own code has reacted to the refusal, both paths have acted"
+    "step %r has taken effect, although an earlier attempt has gone on without it and has acted on "
+    "a model's reply; if your own code has reacted to its refusal, both paths have acted"
 )
 ENDED_EARLY: Final = (
     "the work has ended a conversation that an earlier attempt has continued and acted on; wrap "
@@ -74,10 +72,9 @@ class Departures:
         self.changed_outputs: set[str] = set()
         self.new_conversations: dict[str, str] = {}
         self._recording = recording
-        self._places: set[str] = set()  # of this holder's requests
+        self._places: set[str] = set()  # of this holder's requests and calls
         self._replies: dict[str, list[tuple[str, Place]]] = defaultdict(list)  # by their keys
         self._last_replays: dict[str, tuple[Place, CallSite]] = {}  # that no request has continued
-        self._replayed_replies: list[BoundStep] = []
         self._replayed_calls: set[str] = set()  # the digests of their steps
         self._called: set[str] = set()  # the steps of tools and effects
         self._has_failed = self._has_warned_of_refusal = False
@@ -98,23 +95,32 @@ class Departures:
 
     def note_replay(self, step: str, place: Place, site: CallSite) -> None:
         """Note that a reply is a recorded one."""
-        if reply := self._recording.earlier.get(step):
-            self._last_replays[step] = place, site
-            self._replayed_replies.append(reply)
+        self._last_replays[step] = place, site
 
-    def note_call(self, step: str) -> None:
+    def note_call(self, step: str, place: str) -> None:
         """Note that the work has reached a tool or an effect."""
         self._called.add(step)
+        self._places.add(place)
 
-    def note_result(self, step: str, *, is_replay: bool) -> None:
-        """Note that a tool or an effect has returned."""
-        if is_replay:
-            self._replayed_calls.add(digest(strip_prefix(step)))
-        elif (earlier := self._recording.earlier.get(step)) and earlier.state == "cleared":
-            is_later = (each.reply.order() > earlier.order() for each in self._list_skipped())
-            if not (self._has_warned_of_refusal or earlier.was_resolved) and any(is_later):
-                self._has_warned_of_refusal = True
-                get_logger().warning(REFUSED_WARNING, step)
+    def note_replayed_call(self, step: str) -> None:
+        """Note that the work has skipped the function of a tool or an effect."""
+        self._replayed_calls.add(digest(strip_prefix(step)))
+
+    def warn_of_refusal(self, step: str) -> None:
+        """Log a warning if an earlier attempt can have done something else instead of a call."""
+        earlier = self._recording.earlier.get(step)  # a late `load` does not find it
+        if self._has_warned_of_refusal or (earlier and not _was_refused(earlier)):
+            return
+        since = earlier.order() if earlier else (0, 0)
+        if any(each.reply.order() > since for each in self._list_skipped()):
+            self._has_warned_of_refusal = True
+            get_logger().warning(REFUSED_WARNING, step)
+
+    def find_answered(self, place: Place) -> str | None:
+        """Return the step of a skipped reply that precedes an answer to its task's question."""
+        count = place.task.answer_count
+        skipped = self._list_skipped(place) if count else []
+        return _find_unaccepted(each for each in skipped if each.reply.precedes_answer(count))
 
     def find_replaced(self, place: Place) -> str | None:
         """Return the step of a skipped reply that stands in the way of any new request."""
@@ -167,18 +173,26 @@ class Departures:
             place, site = last
             return not has_failed or (site.is_recorded() and place.name == request.place)
 
-        return _find_unaccepted(each for each in skipped if has_ended(each.request))
+        # What has followed such a reply can belong to a parallel agent, which replays it.
+        latest = max(map(BoundStep.order, self._list_unreached().values()), default=(0, 0))
+        acted_on = (each for each in skipped if each.reply.order() < latest)
+        return _find_unaccepted(each for each in acted_on if has_ended(each.request))
 
     def _warn(self, name: str, skipped: list[Skipped]) -> None:
-        """An attempt can skip a recorded tool or a saved task, but not the code outside those."""
-        for _, _, request in skipped:
-            if request.place in self._places or not (request.task_ids or request.enclosing):
-                get_logger().warning(SKIPPED_WARNING, name)
-                return
-        for reply in self._replayed_replies:
-            if (step := self._recording.find_next_result(reply)) and step not in self._called:
-                get_logger().warning(REUSED_WARNING, name, step)
-                return
+        """An attempt can skip a recorded tool or a saved task, but no part of code that it runs."""
+        places = {step: each.binding.place for step, each in self._list_unreached().items()}
+        places.update((each.step, each.request.place) for each in skipped)
+        reached = (self._places | {OUTERMOST_PLACE}) - {""}
+        if step := next((step for step, place in places.items() if place in reached), None):
+            get_logger().warning(SKIPPED_WARNING, name, step)
+
+    def _list_unreached(self) -> dict[str, BoundStep]:
+        """Return the tools and effects that have returned, but that this attempt has not called."""
+        return {
+            step: each
+            for step, each in self._recording.earlier.items()
+            if each.state == "done" and not each.has_reply() and step not in self._called
+        }
 
     def _list_skipped(self, place: Place | None = None) -> list[Skipped]:
         return [
@@ -186,8 +200,14 @@ class Departures:
             for step, reply in self._recording.list_unused_replies().items()
             if (request := reply.binding.request)
             and (place is None or request.place == place.name)
-            and self._recording.find_later_step(reply)
+            and self._recording.effective_starts.find_later(reply)
         ]
+
+
+def _was_refused(step: BoundStep) -> bool:
+    """A call that has waited for an approval does not count."""
+    kinds = {each.type_name.rpartition(".")[2] for each in step.binding.refusals[-1:]}
+    return step.state == "cleared" and kinds.isdisjoint([*SUSPENSIONS, Retry.__name__])
 
 
 def _runs_again_with(task: Task, earlier: Task) -> bool:

@@ -165,10 +165,9 @@ class FunctionCall(StepCall):
         used, arguments = self._steps.used, self._use.arguments
         await self.admit()
         self.enter_turn(self._use.function)
-        await self._steps.load(self)
         if arguments:
+            await self._steps.load(self)
             self.step, self._similar_step = self._steps.earlier.find(self.step, arguments)
-        self._steps.departures.note_call(self.step)
         while (user := used.setdefault(self.step, self)) is not self:  # atomic
             if not arguments or user is None or user in self.list_ancestors():
                 warn_once(REUSE_WARNING, self.source)
@@ -186,7 +185,12 @@ class FunctionCall(StepCall):
         call = await self.new_call(repeat=use.repeat and not self._similar_step)
         call = self.site.track(call._replace(arguments=use.arguments))
         confirm = partial(self._confirm, use.check) if use.check else None
+        if call.tick or self.is_tool:
+            self.place = self.locate(use.function)
+            call = call._replace(place=self.place.name) if call.tick else call
+        steps.departures.note_call(self.step, call.place)
         if task := graph_tasks.find_task(use.function):
+            await steps.load(self)
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
             graph_tasks.enter_task(self, step, task[1], steps.positions)
         call = self._identify(call)
@@ -197,7 +201,11 @@ class FunctionCall(StepCall):
         else:
             if self.task_step and not self._has_started:
                 self.task_step.note_replay()
-            steps.departures.note_result(self.step, is_replay=not self._has_started)
+            if not self._has_started:
+                steps.departures.note_replayed_call(self.step)
+            elif effect.attempt > 1 and not effect.was_resolved:
+                await steps.load(self)  # an effect does not otherwise need the earlier steps
+                steps.departures.warn_of_refusal(self.step)
             return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 

@@ -4,14 +4,15 @@ A LangGraph task that has stopped at an interrupt runs again from its start. Its
 job, which would otherwise repeat the calls that precede the interrupt. That job gets copies of the
 steps, and uses each only in its own task: when a loop returns to the node, its calls are new.
 
-During a turn, each step therefore has a *mark* for each task that has called it.
+During a turn, each step therefore has a *mark* for each call of it by a task.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import count
 from typing import Any, Final
 
 from leasekit.backends.base import Session
@@ -56,6 +57,7 @@ class TurnSteps:
         self._thread_id = thread_id
         self._thread_key = digest(thread_id)[:SHORT_DIGEST_LENGTH]
         self._copies: dict[str, dict[str, Sequence[str]]] = defaultdict(dict)  # marks, by names
+        self._counters: dict[object, Iterator[int]] = {}  # by step, mark and run of a task
         # By step and mark, what tells for each call of this attempt whether its task is saved.
         self._calls: dict[str, dict[str, list[IsSaved]]] = defaultdict(dict)
 
@@ -74,6 +76,11 @@ class TurnSteps:
     def is_in_last_superstep(self, mark: str) -> bool:
         """Return whether a mark has the superstep that `find_superstep` returns."""
         return mark.startswith(self._mark_superstep())
+
+    def number_call(self, step: str, mark: str, task: Task) -> str:
+        """Extend a mark, so that a task which calls a step again after its answer makes a call."""
+        counter = self._counters.setdefault((step, mark, task.retry), count(1))  # both are atomic
+        return f"{mark} {next(counter)}."
 
     def choose_step(self, step: str, mark: str, is_saved: IsSaved | None) -> str:
         """Return the step that a call must use, and note its mark."""

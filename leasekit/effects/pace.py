@@ -16,16 +16,16 @@ class Pace:
     """The order in which one holder gets its replies.
 
     Attributes:
-        latest: The step of the latest one.
+        latest: The step of the latest one in each place. A replay can skip another place.
     """
 
     def __init__(self) -> None:
-        self.latest = ""
+        self.latest: dict[str, str] = {}
         self._delivered: set[str] = set()
 
-    def note_delivery(self, step: str) -> None:
+    def note_delivery(self, place: str, step: str) -> None:
         """Note that a step has delivered its reply."""
-        self.latest = step
+        self.latest[place] = step
         self._delivered.add(step)
 
     async def wait(self, driver: Driver, request: ModelRequest, *, is_last: bool) -> None:

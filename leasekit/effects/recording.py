@@ -10,11 +10,9 @@ A reply also stores the failures that it has answered, so that a replay meets th
 from __future__ import annotations
 
 import threading
-from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from operator import itemgetter
 from typing import Final, NamedTuple
 
 from leasekit.effects.binding import INHERITED_EPOCH, BoundStep, Digests, Refusal
@@ -37,6 +35,14 @@ class Place(NamedTuple):
     name: str  # a digest, which is the same in every attempt
     task: Task
     enclosing: list[str]  # the digests of the steps around it
+
+
+def name_place(parent: str, task: Task) -> str:
+    """Return the name of a place, given the identity of the enclosing call."""
+    return digest(repr([parent, task.thread, task.names, task.supersteps]))
+
+
+OUTERMOST_PLACE: Final = name_place("", Task())
 
 
 class Failure(NamedTuple):
@@ -88,6 +94,7 @@ class Recording:
     Attributes:
         has_requests: Whether the work is known to have made a request, in any attempt.
         earlier: The steps of the earlier attempts.
+        effective_starts: Those of them that can have taken effect.
         tool_names: By the ID of each call in a reply, if the server can keep the history.
         excused: The keys of the parts that differ because a replayed exception has another text.
     """
@@ -95,12 +102,13 @@ class Recording:
     def __init__(self, epoch: int) -> None:
         self.has_requests = False
         self.earlier: dict[str, BoundStep] = {}
+        self.effective_starts = Starts({}, includes_refused=False)
         self.tool_names: dict[str, str] = {}
         self.excused: set[str] = set()
         self._epoch = epoch
         self._start_ticks: dict[Sequence[Sequence[str]], int] = {}  # by the IDs of each task
         self._starts = Starts({}, includes_refused=True)
-        self._order: list[tuple[tuple[int, int], str]] = []  # of the earlier steps
+        self._last_order: tuple[int, int] | None = None  # of the earlier steps
         self._unused: dict[str, dict[str, Slot]] = defaultdict(dict)  # by family and step
         self._sizes: Counter[str] = Counter()  # of the families
         self._runs: dict[str, _TaskRun] = {}
@@ -114,7 +122,8 @@ class Recording:
         added = {k: v for k, v in stored.items() if v.epoch < self._epoch and k not in self.earlier}
         self.earlier.update(added)
         self._starts = Starts(self.earlier, includes_refused=True)
-        self._order = sorted((step.order(), name) for name, step in self.earlier.items())
+        self.effective_starts = Starts(self.earlier, includes_refused=False)
+        self._last_order = max(map(BoundStep.order, self.earlier.values()), default=None)
         for name in sorted(added, key=lambda name: (len(name), name)):  # by number
             step = added[name]
             if request := step.binding.request:
@@ -208,21 +217,9 @@ class Recording:
         """Return a step with which an earlier attempt may have acted on a reply."""
         return self._starts.find_later(reply)
 
-    def find_next_result(self, reply: BoundStep) -> str | None:
-        """Return the step that has directly followed a reply, if it is a call that has returned."""
-        step = self._find_next(reply)
-        following = self.earlier.get(step or "")
-        return (
-            step if following and following.state == "done" and not following.has_reply() else None
-        )
-
     def is_last(self, reply: BoundStep) -> bool:
         """Return whether no step of an earlier attempt has followed one of their replies."""
-        return reply.epoch != INHERITED_EPOCH and self._find_next(reply) is None
-
-    def _find_next(self, reply: BoundStep) -> str | None:
-        index = bisect_right(self._order, reply.order(), key=itemgetter(0))
-        return self._order[index][1] if index < len(self._order) else None
+        return reply.epoch != INHERITED_EPOCH and reply.order() == self._last_order
 
     def list_unused_replies(self) -> dict[str, BoundStep]:
         """Return the replies of the earlier attempts that no request has taken, by their steps."""

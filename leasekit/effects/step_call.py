@@ -12,7 +12,7 @@ from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, protocol
 from leasekit.effects.call_site import caller_of
 from leasekit.effects.encoding import digest
-from leasekit.effects.recording import Place
+from leasekit.effects.recording import Place, name_place
 from leasekit.effects.steps import steps_of
 from leasekit.effects.transitions import Call
 from leasekit.jobs.operations import read_scope
@@ -55,18 +55,21 @@ class StepCall(ActiveCall):
         if steps.scope is None:
             steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
         call = protocol.new_call(caller_of(self._gate), steps.scope, self.step, repeat=repeat)
-        if steps.recording.has_requests:
+        if self._is_for_agent():
             steps.departures.watch(self._gate, call)
-        if steps.recording.has_requests or self._mark:
             return call._replace(tick=next(ticks), mark=self._mark)
         return call
+
+    def _is_for_agent(self) -> bool:
+        """Return whether the work uses a recording client, a shared tool or a turn."""
+        return bool(self._steps.recording.has_requests or self.calls.shared_tools or self._mark)
 
     def locate(self, function: object = None) -> Place:
         """Return what encloses the running code. `function` can have a task's config."""
         task = graph_runs.locate_task(self._gate, function)
         parent = self.parent.identity if isinstance(self.parent, StepCall) else ""
         steps = [digest(each.step) for each in self.list_ancestors() if isinstance(each, StepCall)]
-        return Place(digest(repr([parent, task.thread, task.names, task.supersteps])), task, steps)
+        return Place(name_place(parent, task), task, steps)
 
     def enter_turn(self, function: object = None) -> None:
         """Use an earlier turn's step if this call repeats it, and let the next turn do the same."""
@@ -83,6 +86,8 @@ class StepCall(ActiveCall):
 
             raise CancelledError("its turn has ended, so the job that resumes it makes this call")
         is_saved = graph_runs.watch_task(self._gate, function) if task.thread in turns else None
+        if task.thread in turns:
+            self._mark = turn.number_call(self.step, self._mark, task)
         self.step = turn.choose_step(self.step, self._mark, is_saved)
 
     # ---- The methods of `Driver`

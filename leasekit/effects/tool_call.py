@@ -23,6 +23,11 @@ BACKGROUND_WARNING: Final = (
     "between would make the next attempt skip it, so let that one wait if the work needs it"
 )
 
+ABANDONED_WARNING: Final = (
+    "the tool %s has acted after the caller of the enclosing tool %s has cancelled it; to stop a "
+    "sub-agent, put its timeout inside the wrapped function"
+)
+
 
 class ToolCall(FunctionCall):
     """An exception decides the work as soon as it is raised, unless the model can safely handle it.
@@ -33,8 +38,6 @@ class ToolCall(FunctionCall):
     is_tool = True
     _harmless: Exception | None = None  # the exception that does not itself decide
     _is_awaited = True
-    _is_agent = False  # whether it has asked a model
-    _was_abandoned = False  # by a caller that has gone on without it
 
     async def perform_in_task(self) -> Any:
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
@@ -54,22 +57,8 @@ class ToolCall(FunctionCall):
                 task.cancel()
                 if task.was_left_behind and not self._steps.has_started(self.step):
                     self.calls.unfinished = self.calls.unfinished or self._still_running_error()
-            elif not (task.done() or task.was_left_behind or self.is_stopping()):
-                self._was_abandoned = self.calls.phase is Phase.RUNNING
-                self._cancel_abandoned_agent()
             if self.thread_id is None:
                 self.end()
-
-    def note_request(self) -> None:
-        """Note that its function is asking a model."""
-        self._is_agent = True
-        if self._was_abandoned and self.loop:
-            self.loop.call_soon_threadsafe(self._cancel_abandoned_agent)
-
-    def _cancel_abandoned_agent(self) -> None:
-        """A sub-agent that has timed out would act beside the parent that has replaced it."""
-        if self._is_agent and self._was_abandoned and self.may_repeat and self.cancel:
-            self.cancel()
 
     def decide(self, error: Exception) -> None:
         """Also keep a retry from skipping the call, unless the work may have abandoned it."""
@@ -88,6 +77,7 @@ class ToolCall(FunctionCall):
         try:
             value = await super()._perform_in_turn()
         except protocol.RefusedBefore as refused:
+            self._steps.departures.note_replayed_call(self.step)
             kinds = self._use.refusals if refused.had_no_effect else [Exception]
             rebuilt = [refusals.rebuild(refused.refusal, kinds)]
             self._note_failure(rebuilt[0], had_no_effect=refused.had_no_effect, is_replay=True)
@@ -112,11 +102,15 @@ class ToolCall(FunctionCall):
             self._harmless = None
         if self._is_awaited and self.site.is_recorded():
             warn_once(BACKGROUND_WARNING, self.source)
+        outer = (each for each in self.list_ancestors() if isinstance(each, ToolCall))
+        agent = next((each for each in outer if each.may_repeat and not each._is_awaited), None)
+        if agent and self._has_started and not self.may_repeat and self.calls.failure is None:
+            warn_once(ABANDONED_WARNING, self.source, agent.source)
         return value
 
     def _identify(self, call: Call) -> Call:
         recording, arguments = self._steps.recording, self._use.arguments
-        self._place = place = self.locate(self._use.function)
+        place = self.place
         step = strip_prefix(self.step)
         self.identity = recording.identify_call(place, step, arguments and arguments.digest())
         if answered := recording.find_answered(self.identity, self.step):
@@ -129,7 +123,7 @@ class ToolCall(FunctionCall):
             refusal = refusals.describe(error, {})
             clue = refusals.message_of(error)[:MAX_REASON_LENGTH]
             failure = Failure(
-                refusal, strip_prefix(self.step), self._place, clue, had_no_effect, is_replay
+                refusal, strip_prefix(self.step), self.place, clue, had_no_effect, is_replay
             )
             self._steps.recording.note_failure(self.identity, failure)
 

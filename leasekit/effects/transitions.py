@@ -78,6 +78,7 @@ class Call(NamedTuple):
     is_owed: bool = False  # whether its intent is provisionally owed from the start
     tick: int = 0  # as in `Binding`
     identity: str = ""  # likewise
+    place: str = ""  # likewise
     mark: str = ""  # see `handover`
     request: ModelRequest | None = None  # of a model's call
 
@@ -272,7 +273,8 @@ def _bind(effect: Effect | None, call: Call) -> Binding | None:
         bound = Binding({}, positions=earlier.positions, request=call.request)
     else:
         return None
-    bound = bound._replace(tick=call.tick, identity=call.identity, retry_epoch=earlier.retry_epoch)
+    bound = bound._replace(tick=call.tick, identity=call.identity, place=call.place)
+    bound = bound._replace(retry_epoch=earlier.retry_epoch)
     return bound._replace(marks=[call.mark]) if call.mark else bound
 
 

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import copy
-import time
+import re
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from leasekit.backends.base import Session, worker_id
-from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS
+from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.blocks.held import Held, gate_of
 from leasekit.effects import protocol
 from leasekit.effects.encoding import digest
 from leasekit.errors import Done, Retry, Taken
 from leasekit.jobs.operations import read_name_states
 from leasekit.lease import grants
-from leasekit.lease.calls import Phase
 from leasekit.lease.client import LeaseClient
+from leases import Lease
 
 WAIT_SECONDS: Final = 1.0
+OWNER: Final = re.compile(r"turn (?P<turn>\w+)/(?P<epoch>\d+) on ")  # the epoch of its job
 
 
 class ThreadLease:
@@ -40,7 +41,12 @@ class ThreadLease:
         """Return a holder that has this lease, and everything else of the job, or raise Retry."""
         if self.thread_id == self._held.name:
             return self._held
-        self._client = client = await self._claim_after_own_attempt(f"turn {digest(turn_id)} on ")
+        try:
+            claim = partial(self._claim, turn_id)
+            self._client = client = await protocol.run_with_retries(self.driver, claim)
+        except Taken as taken:
+            reason = f"waiting for {taken.owner!r}, which holds {self.thread_id!r}"
+            raise Retry(after=WAIT_SECONDS, reason=reason) from None
         self.gate.scheduler.add(client)
         self.gate.end_checks[self] = self._stop_renewal
         holder = Held(client.lease.resource, client.initial_epoch, self._held.lost, None)
@@ -48,27 +54,23 @@ class ThreadLease:
         gate.client, gate.kind, gate.states = client, "recurring", {}
         return holder
 
-    async def _claim_after_own_attempt(self, owner_prefix: str) -> LeaseClient:
-        """Wait here for a dead worker's lease, because Retry counts while an intent is open."""
-        deadline = time.monotonic() + self.gate.client.ttl_ms / 1000 + WAIT_SECONDS
-        claim = partial(self._claim, owner_prefix + worker_id())
-        while True:
-            try:
-                return await protocol.run_with_retries(self.driver, claim)
-            except Taken as taken:
-                is_own = taken.owner.startswith(owner_prefix) and time.monotonic() < deadline
-                if not is_own or self.driver.is_stopping() or self.gate.calls.phase > Phase.RUNNING:
-                    reason = f"waiting for {taken.owner!r}, which holds {self.thread_id!r}"
-                    raise Retry(after=WAIT_SECONDS, reason=reason) from None
-            await self.driver.sleep(POLL_SECONDS)
-
-    def _claim(self, owner: str, session: Session) -> LeaseClient:
-        job = self.gate.client
-        claim = partial(grants.claim, session, owner=owner, ttl_ms=job.ttl_ms)
+    def _claim(self, turn_id: str, session: Session) -> LeaseClient:
         try:
-            lease, _ = claim(resource=self.thread_id, is_recorded=False)
+            return self._claim_name(self.thread_id, turn_id, session)
         except Done:
-            lease, _ = claim(resource=f"{self.thread_id}/turn", is_recorded=False)
+            return self._claim_name(f"{self.thread_id}/turn", turn_id, session)
+
+    def _claim_name(self, name: str, turn_id: str, session: Session) -> LeaseClient:
+        """Release an earlier attempt's lease first, because a wait for it can cost attempts."""
+        job, turn = self.gate.client, digest(turn_id)
+        ((owner, epoch, *_),) = session.read((grants.GET_LEASE_AND_FENCE, {"name": name})).results[
+            0
+        ]
+        holder = OWNER.match(owner)
+        if holder and holder["turn"] == turn and int(holder["epoch"]) < job.initial_epoch:
+            grants.release(session, Lease(name, owner, epoch, 0), None)
+        owner = f"turn {turn}/{job.initial_epoch} on {worker_id()}"
+        lease, _ = grants.claim(session, name, owner, job.ttl_ms, is_recorded=False)
         return LeaseClient(session, lease, job.ttl_ms, job.cancellation)
 
     def _stop_renewal(self) -> None:

@@ -24,6 +24,11 @@ from tests.integration.agents.turns import State, failing_once, in_sequence
 from tests.integration.support.backend import PostgresMixin
 
 
+@tool(once_per=[])
+def refuse():
+    raise NotPerformed
+
+
 class DepartureTest(RecordingTestCase):
     def chat(self, *texts, **fields):
         """The user and the model take turns, and the user is last."""
@@ -152,7 +157,7 @@ class DepartureTest(RecordingTestCase):
         for texts, fields in (
             (["no", "done", "no"], {}),
             (["yes", "failed", "yes"], {"temperature": 1}),
-            (["yes", "failed", "yes"], {"system": "You are another agent."}),
+            (["yes", "failed", "yes"], {"instructions": "You are another agent at 9:00."}),
             (["another document", "read", "yes"], {}),
         ):
             self.attempt(lambda held, texts=texts, fields=fields: self.chat(*texts, **fields))
@@ -221,7 +226,7 @@ class DepartureTest(RecordingTestCase):
         self.attempt(handler)
         with self.assertLogs("leasekit", "WARNING") as logs:
             self.run_job(handler)
-        self.assertIn("'refund' was refused", logs.output[0])
+        self.assertIn("'refund' has taken effect", logs.output[0])
 
     def test_recorded_tool_or_saved_graph_that_continues_a_conversation_is_no_departure(self):
         builder = in_sequence(lambda state: self.go_on(*state["log"], "graph"))
@@ -252,6 +257,49 @@ class DepartureTest(RecordingTestCase):
 
         self.attempt(handler)
         self.run_job(handler)
+
+    def test_work_without_a_model_that_skips_a_tool_logs_a_warning(self):
+        self.attempt(handler := self.refund_or_voucher(NotPerformed("busy"), self.pay))
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.run_job(handler)
+        self.assertIn("pay(", logs.output[0])
+
+    def test_history_can_change_while_a_call_waits_for_its_approval(self):
+        self.attempt(
+            lambda held: [self.chat("question"), self.assertRaises(NotPerformed, refuse)][0]
+        )
+        self.run_job(lambda held: self.chat("question", "wait", "question"))
+
+    def test_replayed_failure_of_a_tool_that_has_continued_a_conversation_is_no_departure(self):
+        @tool(once_per=[], repeat=True)
+        def refine(reply):
+            self.go_on(reply)
+            raise ValueError("unusable")
+
+        def handler(held):
+            with suppress(ValueError):
+                refine(self.chat("question"))
+            self.pay(self.chat("The draft is unusable"))
+
+        self.attempt(handler)
+        self.run_job(handler)
+
+    def test_conversation_that_has_only_read_can_end_early(self):
+        def handler(held):
+            reply = self.chat("question")
+            if held.epoch == 1:  # as the loser of a race can
+                self.chat("question", reply, "found")
+            self.pay("the winner's")
+
+        self.attempt(handler)
+        self.run_job(handler)
+
+    def test_subgraph_that_continues_the_conversation_of_its_node_can_be_saved(self):
+        subgraph = in_sequence(lambda state: self.go_on(*state["log"])).compile()
+        fail = failing_once(lambda _: subgraph.invoke({"log": [self.chat("question")]}))
+        graph = in_sequence(fail).compile(self.open_saver())
+        self.assertRaises(OSError, self.run_job, lambda held: graph.invoke({"log": []}, CONFIG))
+        self.run_job(lambda held: graph.invoke(None, CONFIG))
 
     def test_work_that_skips_finished_items_or_takes_another_turn_logs_a_warning(self):
         self.attempt(lambda held: [self.converse(each) for each in "ab"])

@@ -57,29 +57,17 @@ class RaceTest(ModelTestCase):
         self.run_twice(run)
         self.assertEqual(self.calls, [])
 
-    def test_sub_agent_stops_when_its_caller_has_timed_out(self):
-        @tool(once_per=["delay"], repeat=True)
-        async def delegate(delay):
-            await asyncio.sleep(delay)
-            await self.pay(await self.ask(0.6))
-
-        async def run():
-            for delay in 0, 0.5:  # during its request, and before
-                with suppress(asyncio.TimeoutError):
-                    await asyncio.wait_for(delegate(delay), 0.3)
-            await asyncio.sleep(1.2)
-
-        self.run_job(lambda held: asyncio.run(run()))
-        self.assertEqual(self.calls, [])
-
-    def test_cancelled_tool_without_repeat_finishes_its_request(self):
-        @tool(once_per=[])
-        async def write_and_send():
+    def test_sub_agent_that_acts_after_its_caller_has_timed_out_logs_a_warning(self):
+        @tool(once_per=[], repeat=True)
+        async def delegate():
             await self.pay(await self.ask(0.6))
 
         async def run():
             with suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(write_and_send(), 0.3)
+                await asyncio.wait_for(delegate(), 0.3)
+            await delegate()  # which joins the first call
 
-        self.run_job(lambda held: asyncio.run(run()))
-        self.assertEqual(self.calls, [0.6])
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.run_job(lambda held: asyncio.run(run()))
+        self.assertIn("timeout inside", logs.output[0])
+        self.assertEqual((self.calls, len(self.requests)), ([0.6], 1))

@@ -217,6 +217,28 @@ class HandoverTest(TurnTestCase):
         self.assertEqual(self.run_turn("b", Command(resume="sure")), ["a", draft, "yes", "sure"])
         self.assertEqual((self.calls, len(self.requests)), (["a"], 1))
 
+    def test_node_that_loops_makes_an_equal_call_for_each_answer(self):
+        def chat(state):
+            while interrupt("anything else?") == "again":
+                self.send("ada", "hello"), self.send("ada", "hello")
+
+        self.builder = in_sequence(chat)
+        self.run_turn("a")
+        for name in "b", "c", "d":
+            self.attempt(partial(self.handler, question=Command(resume="again")), name=name)
+            self.run_turn(name)
+        self.assertEqual(self.calls, ["ada"] * 3)
+
+    def test_answer_does_not_approve_another_draft(self):
+        def draft_and_ask(state):
+            draft = self.ask_model(state, f"Write to {current().name}.")["log"][0]
+            self.send(interrupt(draft), draft)
+
+        self.builder = in_sequence(draft_and_ask)
+        self.run_turn("a")
+        self.assertRaisesRegex(GiveUp, "nobody has seen", self.run_turn, "b", Command(resume="ada"))
+        self.assertEqual(self.calls, [])
+
     def test_inherited_tool_can_have_continued_its_nodes_conversation(self):
         @tool(once_per=[], repeat=True)
         def draft(plan):

@@ -1,6 +1,5 @@
 """`turn`: one job is one turn of a thread."""
 
-import threading
 import time
 from contextlib import suppress
 from functools import partial
@@ -74,14 +73,21 @@ class TurnTest(TurnTestCase):
         self.builder = in_sequence(reply)
         self.assertEqual(self.run_turn("b"), ["a", "re: a", "b", "re: b"])
 
-    def test_retry_outwaits_the_lease_of_its_own_dead_worker(self):
+    def test_retry_does_not_wait_for_the_lease_of_its_own_dead_worker(self):
         self.builder = in_sequence(failing_once(reply))
         with mock.patch.object(ThreadLease, "release", mock.AsyncMock()):  # as after a crash
             self.assertRaises(OSError, self.run_turn, "a")
-        expiry = threading.Timer(0.5, self.expire_leases)
-        expiry.start()
-        self.addCleanup(expiry.join)
         self.assertEqual(self.run_turn("a"), ["a", "re: a"])
+
+    def test_stale_attempt_leaves_the_lease_of_its_successor(self):
+        def stale(held):
+            self.expire_leases()
+            with mock.patch.object(ThreadLease, "release", mock.AsyncMock()):  # it is still running
+                self.attempt(self.handler)
+            self.handler(held)
+
+        self.assertRaises((Retry, LeaseLost), self.run_job, stale)
+        self.assertRaisesRegex(Taken, "/2 on ", hold("thread").__enter__)
 
     def pause_in_turn(self, meanwhile):
         """Let both leases expire before the first checkpoint, which would renew one."""
