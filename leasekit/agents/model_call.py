@@ -167,7 +167,8 @@ class ModelCall(StepCall):
     async def _check_is_really_new(self, outline: dict[str, Any]) -> None:
         """Raise GiveUp if the request would replace a reply that the work must keep."""
         departures = self._steps.departures
-        await self._refuse_to_replace(departures.find_answered(self._place), CHANGED_QUESTION)
+        if self._mark:  # in a turn
+            await self._refuse_to_replace(departures.find_answered(self._place), CHANGED_QUESTION)
         words = to_words(outline) if departures.changed_outputs else ""
         if any(each in words for each in departures.changed_outputs.copy()):
             await self._refuse_to_replace(departures.find_replaced(self._place), COPIED_OUTPUT)

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from leasekit.backends.base import Session
 from leasekit.effects import store
-from leasekit.effects.binding import BoundStep, ModelRequest
+from leasekit.effects.binding import INHERITED_EPOCH, BoundStep, ModelRequest
 from leasekit.effects.call_site import CallSite
 from leasekit.effects.encoding import digest
 from leasekit.effects.frameworks import SUSPENSIONS
@@ -117,10 +117,12 @@ class Departures:
             get_logger().warning(REFUSED_WARNING, step)
 
     def find_answered(self, place: Place) -> str | None:
-        """Return the step of a skipped reply that precedes an answer to its task's question."""
-        count = place.task.answer_count
-        skipped = self._list_skipped(place) if count else []
-        return _find_unaccepted(each for each in skipped if each.reply.precedes_answer(count))
+        """Return the step of an earlier turn's skipped reply, until the task has its answer."""
+        inherited = (
+            each for each in self._list_skipped(place) if each.reply.epoch == INHERITED_EPOCH
+        )
+        used = place.task.used_answer_count
+        return _find_unaccepted(each for each in inherited if used <= each.request.answer_count)
 
     def find_replaced(self, place: Place) -> str | None:
         """Return the step of a skipped reply that stands in the way of any new request."""

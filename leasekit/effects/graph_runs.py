@@ -20,7 +20,8 @@ SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
 SAVER_KEY: Final = "__pregel_checkpointer"
 READ_KEY: Final = "__pregel_read"
 ERROR_CHANNEL: Final = "__error__"
-UNFINISHED_CHANNELS: Final = ERROR_CHANNEL, "__interrupt__", "__resume__"
+RESUME_CHANNEL: Final = "__resume__"
+UNFINISHED_CHANNELS: Final = ERROR_CHANNEL, "__interrupt__", RESUME_CHANNEL
 NESTING_MARK: Final = "|"
 SEND_KIND: Final = "__pregel_push"
 MAX_SENDS: Final = 1000  # of one superstep; the later ones share a position
@@ -63,6 +64,7 @@ class Task(NamedTuple):
     run: object = None  # the same object until the graph is resumed
     retry: object = None  # the same object until the node is retried
     answer_count: int = 0  # for its calls of `interrupt`, whether they are used or not
+    used_answer_count: int = 0  # so far in this run
     has_saver: bool = False
 
 
@@ -100,6 +102,7 @@ def locate_task(gate: WriteGate, function: object) -> Task:
         run=getattr(task, "writes", None),
         retry=getattr(config.get(SCRATCHPAD_KEY), "interrupt_counter", None),
         answer_count=_count_answers(config.get(SCRATCHPAD_KEY)),
+        used_answer_count=_count_used_answers(getattr(task, "writes", ())),
         has_saver=bool(config.get(SAVER_KEY)),
     )
 
@@ -123,6 +126,12 @@ def _count_answers(scratchpad: Any) -> int:
         answers, offered = scratchpad.resume, get_answer(False)  # even after its use
         return len(answers) + (offered is not None and not (answers and answers[-1] is offered))
     return 0
+
+
+def _count_used_answers(writes: Iterable[Any]) -> int:
+    """`interrupt` writes the answers up to the one that it returns."""
+    found = (each for each in tuple(writes) if isinstance(each, tuple))
+    return max((len(each[1]) for each in found if each[0] == RESUME_CHANNEL), default=0)
 
 
 def _list_names(path: object) -> object:

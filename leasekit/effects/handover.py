@@ -4,15 +4,14 @@ A LangGraph task that has stopped at an interrupt runs again from its start. Its
 job, which would otherwise repeat the calls that precede the interrupt. That job gets copies of the
 steps, and uses each only in its own task: when a loop returns to the node, its calls are new.
 
-During a turn, each step therefore has a *mark* for each call of it by a task.
+During a turn, each step therefore has a *mark* for each task that has called it.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from itertools import count
 from typing import Any, Final
 
 from leasekit.backends.base import Session
@@ -22,10 +21,15 @@ from leasekit.effects.encoding import digest
 from leasekit.effects.graph_runs import Task
 from leasekit.effects.swap import to_parameters
 from leasekit.effects.transitions import Caller
+from leasekit.events.logger import warn_once
 from leasekit.lease.calls import has_work_context
 
 PREFIX: Final = "earlier turn "  # of a copy that has a result, so that the job can have its own
 SHORT_DIGEST_LENGTH: Final = 8
+NEW_ROUND_WARNING: Final = (
+    "a node has called %s both before and after an answer, so the answering job makes that call "
+    "again; unless the node is a loop, keep the first call's result instead"
+)
 
 IsSaved = Callable[[], bool]
 StoredStep = list[Any]  # its name, followed by its columns
@@ -57,7 +61,7 @@ class TurnSteps:
         self._thread_id = thread_id
         self._thread_key = digest(thread_id)[:SHORT_DIGEST_LENGTH]
         self._copies: dict[str, dict[str, Sequence[str]]] = defaultdict(dict)  # marks, by names
-        self._counters: dict[object, Iterator[int]] = {}  # by step, mark and run of a task
+        self._answer_counts: dict[object, set[int]] = {}  # by step, mark and run of a task
         # By step and mark, what tells for each call of this attempt whether its task is saved.
         self._calls: dict[str, dict[str, list[IsSaved]]] = defaultdict(dict)
 
@@ -77,10 +81,20 @@ class TurnSteps:
         """Return whether a mark has the superstep that `find_superstep` returns."""
         return mark.startswith(self._mark_superstep())
 
-    def number_call(self, step: str, mark: str, task: Task) -> str:
-        """Extend a mark, so that a task which calls a step again after its answer makes a call."""
-        counter = self._counters.setdefault((step, mark, task.retry), count(1))  # both are atomic
-        return f"{mark} {next(counter)}."
+    def add_round(self, step: str, mark: str, task: Task, enclosing: str) -> str:
+        """Extend a mark by its round, and by the step and the mark of the enclosing call.
+
+        A *round* begins when a task calls a step again after another answer, as a loop does. The
+        number of answers alone is not stable, because a parallel tool can use one at any time.
+        """
+        mark = f"{mark} {digest(enclosing)[:SHORT_DIGEST_LENGTH]}"
+        counts = self._answer_counts.setdefault((step, mark, task.retry), set())
+        counts.add(task.used_answer_count)
+        mark = f"{mark} {len(counts)}."
+        copies = self._copies.get(step, {}).values()
+        if len(counts) > 1 and copies and not any(has_mark(each, mark) for each in copies):
+            warn_once(NEW_ROUND_WARNING, step.partition("(")[0])
+        return mark
 
     def choose_step(self, step: str, mark: str, is_saved: IsSaved | None) -> str:
         """Return the step that a call must use, and note its mark."""

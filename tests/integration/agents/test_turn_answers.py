@@ -217,27 +217,60 @@ class HandoverTest(TurnTestCase):
         self.assertEqual(self.run_turn("b", Command(resume="sure")), ["a", draft, "yes", "sure"])
         self.assertEqual((self.calls, len(self.requests)), (["a"], 1))
 
-    def test_node_that_loops_makes_an_equal_call_for_each_answer(self):
+    def test_node_that_loops_makes_an_equal_call_once_for_each_answer(self):
+        @tool(once_per=[], repeat=True)
+        def delegate():
+            self.send("bob", "hello")
+
         def chat(state):
             while interrupt("anything else?") == "again":
-                self.send("ada", "hello"), self.send("ada", "hello")
+                for _ in range(len(current().name)):  # as a retry decorator can
+                    self.send("ada", "hello")
+                delegate()
 
         self.builder = in_sequence(chat)
         self.run_turn("a")
-        for name in "b", "c", "d":
-            self.attempt(partial(self.handler, question=Command(resume="again")), name=name)
-            self.run_turn(name)
-        self.assertEqual(self.calls, ["ada"] * 3)
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            for name in "bb", "c", "ddd":
+                self.attempt(partial(self.handler, question=Command(resume="again")), name=name)
+                self.run_turn(name)
+        self.assertIn("before and after an answer", logs.output[0])
+        self.assertEqual(self.calls, ["ada", "bob"] * 3)
+
+    def test_call_that_an_answer_overtakes_is_not_repeated(self):
+        def send_beside_question(state):  # as parallel tools can
+            if current().name == "a":
+                self.send("ada", "hello")
+            interrupt("ok?")
+            self.send("ada", "hello")
+
+        self.builder = in_sequence(send_beside_question)
+        self.run_turn("a")
+        self.run_turn("b", Command(resume="yes"))
+        self.assertEqual(self.calls, ["ada"])
 
     def test_answer_does_not_approve_another_draft(self):
+        ask = in_sequence(lambda state: {"log": [interrupt("ok?")]}).compile()
+
         def draft_and_ask(state):
             draft = self.ask_model(state, f"Write to {current().name}.")["log"][0]
-            self.send(interrupt(draft), draft)
+            ask.invoke(state)
+            self.send("ada", draft)
 
         self.builder = in_sequence(draft_and_ask)
         self.run_turn("a")
-        self.assertRaisesRegex(GiveUp, "nobody has seen", self.run_turn, "b", Command(resume="ada"))
+        self.assertRaisesRegex(GiveUp, "nobody has seen", self.run_turn, "b", Command(resume="yes"))
         self.assertEqual(self.calls, [])
+
+    def test_request_after_the_answer_is_new_although_a_cache_has_skipped_one(self):
+        def draft_and_ask(state):
+            if current().name == "a":
+                self.ask_model(state)
+            return self.ask_model(state, interrupt("ok?"))
+
+        self.builder = in_sequence(draft_and_ask)
+        self.run_turn("a")
+        self.run_turn("b", Command(resume="yes"))
 
     def test_inherited_tool_can_have_continued_its_nodes_conversation(self):
         @tool(once_per=[], repeat=True)
