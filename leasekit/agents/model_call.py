@@ -198,7 +198,7 @@ class ModelCall(StepCall):
             failures=self._failures,
             tool_names=tool_names,
             seconds=round(time.monotonic() - self._began_at, 2),
-            overtaken_by="" if latest == self._previous_reply else latest,
+            waits_for="" if latest == self._previous_reply else latest,
         )
         call = self._call._replace(request=request, tick=next(ticks))
         with self._deciding():

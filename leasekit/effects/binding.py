@@ -68,7 +68,7 @@ class ModelRequest(NamedTuple):
     topic: str = ""  # see `requests.ParsedRequest`
     continues: str = ""  # the step of the reply before it in its conversation, if that is known
     seconds: float = 0  # until the reply was complete
-    overtaken_by: str = ""  # the step of the last other reply in that time
+    waits_for: str = ""  # the step of the last other reply in that time
 
 
 class Binding(NamedTuple):

@@ -99,7 +99,7 @@ class Departures:
 
     def note_call(self, step: str, place: str) -> None:
         """Note that the work has reached a tool or an effect."""
-        self._called.add(step)
+        self._called.add(strip_prefix(step))
         self._places.add(place)
 
     def note_replayed_call(self, step: str) -> None:
@@ -193,7 +193,9 @@ class Departures:
         return {
             step: each
             for step, each in self._recording.earlier.items()
-            if each.state == "done" and not each.has_reply() and step not in self._called
+            if each.state == "done"
+            and not each.has_reply()
+            and strip_prefix(step) not in self._called
         }
 
     def _list_skipped(self, place: Place | None = None) -> list[Skipped]:

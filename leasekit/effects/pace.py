@@ -29,14 +29,14 @@ class Pace:
         self._delivered.add(step)
 
     async def wait(self, driver: Driver, request: ModelRequest, *, is_last: bool) -> None:
-        """Wait for the reply that has overtaken a request, but no longer than that request took.
+        """Wait for the last reply that arrived during a request, but no longer than that took.
 
         The recording's last reply takes all that time, because other code, such as a guardrail,
         can have kept the work from acting on it.
         """
         deadline = time.monotonic() + min(request.seconds, MAX_SECONDS)
-        may_go = not (is_last or request.overtaken_by)
+        may_go = not (is_last or request.waits_for)
         while not (may_go or driver.is_stopping()) and time.monotonic() < deadline:
             # Sleep once more, so that the other reply's caller runs first.
-            may_go = not is_last and request.overtaken_by in self._delivered
+            may_go = not is_last and request.waits_for in self._delivered
             await driver.sleep(POLL_SECONDS)

@@ -22,7 +22,6 @@ BACKGROUND_WARNING: Final = (
     "the tool %s has finished after the call or the node around it was recorded; a crash in "
     "between would make the next attempt skip it, so let that one wait if the work needs it"
 )
-
 ABANDONED_WARNING: Final = (
     "the tool %s has acted after the caller of the enclosing tool %s has cancelled it; to stop a "
     "sub-agent, put its timeout inside the wrapped function"
@@ -110,9 +109,8 @@ class ToolCall(FunctionCall):
 
     def _identify(self, call: Call) -> Call:
         recording, arguments = self._steps.recording, self._use.arguments
-        place = self.place
         step = strip_prefix(self.step)
-        self.identity = recording.identify_call(place, step, arguments and arguments.digest())
+        self.identity = recording.identify_call(self.place, step, arguments and arguments.digest())
         if answered := recording.find_answered(self.identity, self.step):
             raise protocol.RefusedBefore(answered.refusal, had_no_effect=answered.is_certain)
         return call._replace(identity=self.identity) if call.tick else call

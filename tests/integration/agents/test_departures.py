@@ -157,11 +157,18 @@ class DepartureTest(RecordingTestCase):
         for texts, fields in (
             (["no", "done", "no"], {}),
             (["yes", "failed", "yes"], {"temperature": 1}),
-            (["yes", "failed", "yes"], {"instructions": "You are another agent at 9:00."}),
             (["another document", "read", "yes"], {}),
         ):
             self.attempt(lambda held, texts=texts, fields=fields: self.chat(*texts, **fields))
-        self.assertEqual(len(self.requests), 6)
+        self.assertEqual(len(self.requests), 5)
+
+    def test_another_agent_can_get_the_same_question_again(self):
+        def ask(instructions, *texts):
+            messages = [{"role": "user", "content": each} for each in texts]
+            return self.post(messages=[{"role": "system", "content": instructions}, *messages])
+
+        self.attempt(lambda held: self.pay(ask("Write.", "question")))
+        self.run_job(lambda held: ask("Review.", "question", "question"))
 
     def test_work_that_ends_a_conversation_early_does_not_succeed(self):
         def handler(held):
@@ -210,6 +217,7 @@ class DepartureTest(RecordingTestCase):
         self.attempt(lambda held: self.chat("question"))
         with self.assertRaisesRegex(Retry, "approval"):
             self.run_job(lambda held: [self.chat("question"), self.assertRaises(Retry, notify)][0])
+        self.assertFalse(any(each.conflict for each in self.job().details.steps))
         self.run_job(lambda held: self.converse())
 
     def test_call_that_succeeds_after_the_work_has_reacted_to_its_refusal_logs_a_warning(self):

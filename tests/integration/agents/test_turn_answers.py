@@ -19,6 +19,7 @@ from leasekit import (
     sql,
 )
 from leasekit.agents import current, tool
+from leasekit.events.logger import warn_once
 from leasekit.langgraph import turn
 from tests.integration.agents.graphs import CONFIG
 from tests.integration.agents.models import URL
@@ -230,11 +231,12 @@ class HandoverTest(TurnTestCase):
 
         self.builder = in_sequence(chat)
         self.run_turn("a")
+        warn_once.cache_clear()
         with self.assertLogs("leasekit", "WARNING") as logs:
             for name in "bb", "c", "ddd":
                 self.attempt(partial(self.handler, question=Command(resume="again")), name=name)
                 self.run_turn(name)
-        self.assertIn("before and after an answer", logs.output[0])
+        self.assertEqual({"before and after an answer" in each for each in logs.output}, {True})
         self.assertEqual(self.calls, ["ada", "bob"] * 3)
 
     def test_call_that_an_answer_overtakes_is_not_repeated(self):
