@@ -26,6 +26,16 @@ class TaskTest(TurnTestCase):
         self.assertRaises(OSError, self.run_turn, "a")
         self.assertEqual((len(set(self.run_turn("a"))), len(self.requests)), (4, 3))
 
+    def test_changed_prompt_of_a_retried_node_is_new(self):
+        def ask_and_act(state):
+            self.ask_model(state, f"Release {current().epoch}")
+            current().effect("mail", self.calls.append)
+
+        self.builder = in_sequence(failing_once(ask_and_act))
+        self.assertRaises(OSError, self.run_turn, "a")
+        self.run_turn("a")
+        self.assertEqual((len(self.requests), len(self.calls)), (2, 1))
+
     def test_resumed_loop_around_a_subgraph_reuses_no_reply(self):
         subgraph, fail = in_sequence(self.ask_model).compile(), failing_once()
 

@@ -239,6 +239,21 @@ class HandoverTest(TurnTestCase):
         self.assertEqual({"before and after an answer" in each for each in logs.output}, {True})
         self.assertEqual(self.calls, ["ada", "bob"] * 3)
 
+    def test_retried_node_counts_its_rounds_again(self):
+        def chat(state):
+            while interrupt("anything else?") == "again":
+                self.send("ada", "hello")
+                if len(self.calls) == 2:
+                    fail(state)
+
+        fail = failing_once()
+        policy = RetryPolicy(retry_on=OSError, initial_interval=0, jitter=False)
+        self.builder = StateGraph(State).add_node(chat, retry_policy=policy).set_entry_point("chat")
+        self.run_turn("a")
+        for name in "bcd":
+            self.run_turn(name, Command(resume="again"))
+        self.assertEqual(self.calls, ["ada"] * 3)
+
     def test_call_that_an_answer_overtakes_is_not_repeated(self):
         def send_beside_question(state):  # as parallel tools can
             if current().name == "a":

@@ -79,6 +79,13 @@ class TurnTest(TurnTestCase):
             self.assertRaises(OSError, self.run_turn, "a")
         self.assertEqual(self.run_turn("a"), ["a", "re: a"])
 
+    def test_retry_leaves_the_lease_of_a_cancelled_turn(self):
+        with mock.patch.object(ThreadLease, "release", mock.AsyncMock()):  # it is still running
+            self.attempt(self.handler, name="a")
+        cancel("a")
+        for _ in range(2):
+            self.assertRaisesRegex(Retry, "which holds", self.run_turn, "b")
+
     def test_stale_attempt_leaves_the_lease_of_its_successor(self):
         def stale(held):
             self.expire_leases()
