@@ -241,8 +241,8 @@ class HandoverTest(TurnTestCase):
 
     def test_retried_node_counts_its_rounds_again(self):
         def chat(state):
-            while interrupt("anything else?") == "again":
-                self.send("ada", "hello")
+            while text := interrupt("anything else?"):
+                self.send("ada", text)
                 if len(self.calls) == 2:
                     fail(state)
 
@@ -251,7 +251,7 @@ class HandoverTest(TurnTestCase):
         self.builder = StateGraph(State).add_node(chat, retry_policy=policy).set_entry_point("chat")
         self.run_turn("a")
         for name in "bcd":
-            self.run_turn(name, Command(resume="again"))
+            self.run_turn(name, Command(resume=name))
         self.assertEqual(self.calls, ["ada"] * 3)
 
     def test_call_that_an_answer_overtakes_is_not_repeated(self):
