@@ -15,11 +15,11 @@ from pydantic_ai.providers.openai import OpenAIProvider
 
 from leasekit import GiveUp, NotPerformed, Retry, hold, resolve, retry
 from leasekit.agents import current, http_client, tool
+from tests.integration.agents.applications import SDK, ApplicationTestCase
 from tests.integration.agents.graphs import CONFIG
 from tests.integration.agents.models import URL
 from tests.integration.agents.protocols import new_id
-from tests.integration.agents.test_applications import SDK, ApplicationTestCase
-from tests.integration.agents.test_recording import RecordingTestCase
+from tests.integration.agents.requests import RecordingTestCase
 from tests.integration.agents.turns import State, failing_once, in_sequence
 from tests.integration.support.backend import PostgresMixin
 

@@ -1,38 +1,21 @@
 """Which recorded reply a request gets, and what a job does when none fits."""
 
 import asyncio
-import io
-import json
 import re
-from contextlib import redirect_stdout, suppress
+from contextlib import suppress
 from functools import partial
 
 import httpx2
 import openai
 
 from leasekit import GiveUp, NotPerformed, resolve, retry
-from leasekit.__main__ import main
 from leasekit.agents import async_http_client, tool
-from tests.integration.agents.models import URL, ModelTestCase
+from tests.integration.agents.models import URL
 from tests.integration.agents.protocols import format_event, new_id
+from tests.integration.agents.requests import HISTORIES, RecordingTestCase
 from tests.integration.support.backend import PostgresMixin
 
 URL_PATH = f"{URL}/responses"
-# Each has the output `X` of the tool `search`.
-HISTORIES = {
-    "chat/completions": [
-        {"tool_calls": [{"id": "1", "type": "function", "function": {"name": "search"}}]},
-        {"role": "tool", "tool_call_id": "1", "content": "X"},
-    ],
-    "responses": [
-        {"type": "function_call", "id": "item", "call_id": "1", "name": "search"},
-        {"type": "function_call_output", "call_id": "1", "output": "X"},
-    ],
-    "messages": [
-        {"role": "assistant", "content": [{"type": "tool_use", "id": "1", "name": "search"}]},
-        {"role": "user", "content": [{"type": "tool_result", "tool_use_id": "1", "content": "X"}]},
-    ],
-}
 TIMES = (
     ("2026-12-31T23:59:59.5+01:00", "2027-01-01T00:00:00+01:00"),
     ("Thursday, December 31, 2026 at 11:59 PM", "Friday, January 1, 2027 at 12:00 AM"),
@@ -40,59 +23,6 @@ TIMES = (
     ("Thu Dec 31 23:59:59 2026", "Fri Jan  1 00:00:00 2026"),
     ("1798761599.25", "1798761600.125"),
 )
-
-
-class RecordingTestCase(ModelTestCase):
-    def setUp(self):
-        super().setUp()
-
-        @tool(once_per=["what"])
-        def pay(what):
-            self.calls.append(what)
-
-        self.pay = pay
-
-    def post(self, path="chat/completions", ignored=(), **body):
-        client = self.client(ignore_outputs=ignored)
-        return client.post(f"{URL}/{path}", json={"model": "fake", **body}).json()["id"]
-
-    def ask(self, text="question", **fields):
-        return self.post(messages=[{"role": "user", "content": text}], **fields)
-
-    def report(self, output, path="chat/completions", ignored=(), name="search"):
-        text = json.dumps(HISTORIES[path]).replace("search", name)
-        history = json.loads(text.replace('"X"', json.dumps(output)))
-        return self.post(path, ignored, **{"input" if path == "responses" else "messages": history})
-
-    def ask_at(self, time, text="question"):
-        system = {"role": "system", "content": [{"type": "text", "text": f"It is {time}."}]}
-        return self.post(messages=[system, {"role": "user", "content": text}])
-
-    def run_suggestion(self, option, name="job"):
-        with redirect_stdout(io.StringIO()) as output:
-            main(["status", name])
-        (line,) = [each for each in output.getvalue().splitlines() if each.endswith(option)]
-        self.assertEqual(main(line[line.index("leases resolve") :].split()[1:]), 0)
-
-    def refund_or_voucher(self, error, report, **options):
-        """Return a handler whose refund fails once, which makes its model choose a voucher."""
-        errors = [error]
-
-        @tool(once_per=[], **options)
-        def refund():
-            if errors:
-                raise errors.pop()
-            self.calls.append("refund")
-
-        def handler(held):
-            try:
-                refund()
-            except type(error) as failure:
-                report(str(failure))
-                return str(failure)
-            return "refunded"
-
-        return handler
 
 
 class RecordingTest(RecordingTestCase):
