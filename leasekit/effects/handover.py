@@ -21,14 +21,18 @@ from leasekit.effects.encoding import digest
 from leasekit.effects.graph_runs import Task
 from leasekit.effects.swap import to_parameters
 from leasekit.effects.transitions import Caller
+from leasekit.errors import GiveUp
 from leasekit.events.logger import warn_once
-from leasekit.lease.calls import has_work_context
+from leasekit.lease.calls import ActiveCall, has_work_context
 
 PREFIX: Final = "earlier turn "  # of a copy that has a result, so that the job can have its own
 SHORT_DIGEST_LENGTH: Final = 8
-NEW_ROUND_WARNING: Final = (
-    "a node has called %s both before and after an answer, so the answering job makes that call "
-    "again; unless the node is a loop, keep the first call's result instead"
+REUSE_REMEDY: Final = (
+    "in a loop, add the round's number to once_per, or loop with an edge; otherwise, keep the "
+    "first call's result"
+)
+REUSE_WARNING: Final = (
+    f"a node has called %s again, which only replays an earlier turn's result; {REUSE_REMEDY}"
 )
 
 IsSaved = Callable[[], bool]
@@ -61,7 +65,7 @@ class TurnSteps:
         self._thread_id = thread_id
         self._thread_key = digest(thread_id)[:SHORT_DIGEST_LENGTH]
         self._copies: dict[str, dict[str, Sequence[str]]] = defaultdict(dict)  # marks, by names
-        self._answer_counts: dict[object, set[int]] = {}  # by step, mark and run of a task
+        self._answer_counts: dict[object, list[int]] = {}  # at each use of a copy in a task's run
         # By step and mark, what tells for each call of this attempt whether its task is saved.
         self._calls: dict[str, dict[str, list[IsSaved]]] = defaultdict(dict)
 
@@ -81,27 +85,30 @@ class TurnSteps:
         """Return whether a mark has the superstep that `find_superstep` returns."""
         return mark.startswith(self._mark_superstep())
 
-    def add_round(self, step: str, mark: str, task: Task, enclosing: str) -> str:
-        """Extend a mark by its round, and by the step and the mark of the enclosing call.
-
-        A *round* begins when a task calls a step again after another answer, as a loop does. The
-        number of answers alone is not stable, because a parallel tool can use one at any time.
-        """
-        mark = f"{mark} {digest(enclosing)[:SHORT_DIGEST_LENGTH]}"
-        counts = self._answer_counts.setdefault((step, mark, task.retry), set())
-        counts.add(task.used_answer_count)
-        mark = f"{mark} {len(counts)}."
-        copies = self._copies.get(step, {}).values()
-        if len(counts) > 1 and copies and not any(has_mark(each, mark) for each in copies):
-            warn_once(NEW_ROUND_WARNING, step.partition("(")[0])
-        return mark
-
     def choose_step(self, step: str, mark: str, is_saved: IsSaved | None) -> str:
         """Return the step that a call must use, and note its mark."""
         copies = self._copies.get(step, {})
         step = next((name for name, marks in copies.items() if has_mark(marks, mark)), step)
         self._calls[step].setdefault(mark, []).append(is_saved or (lambda: False))
         return step
+
+    def check_use(self, step: str, task: Task, call: ActiveCall) -> None:
+        """Raise GiveUp if a task calls a copy again after another answer, as a loop does.
+
+        Nothing shows whether it means a new call or wants the result again.
+        """
+        if not step.startswith(PREFIX):
+            return
+        counts = self._answer_counts.setdefault((step, task.retry), [])
+        counts.append(task.used_answer_count)
+        name = strip_prefix(step)
+        if counts[0] != counts[-1] and not call.may_repeat:
+            raise GiveUp(
+                f"a node has called the step {name!r} again after an answer, which can mean a new "
+                f"call or the earlier turn's; {REUSE_REMEDY}"
+            )
+        if len(counts) > 1 or (call.parent and counts[-1]):  # a replay can have skipped the first
+            warn_once(REUSE_WARNING, name.partition("(")[0])
 
     def has_called(self, step: str) -> bool:
         """Return whether this attempt has called a step in the last superstep."""

@@ -12,7 +12,6 @@ from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, protocol
 from leasekit.effects.call_site import caller_of
 from leasekit.effects.encoding import digest
-from leasekit.effects.handover import strip_prefix
 from leasekit.effects.recording import Place, name_place
 from leasekit.effects.steps import steps_of
 from leasekit.effects.transitions import Call
@@ -87,11 +86,8 @@ class StepCall(ActiveCall):
 
             raise CancelledError("its turn has ended, so the job that resumes it makes this call")
         is_saved = graph_runs.watch_task(self._gate, function) if task.thread in turns else None
-        if task.thread in turns:
-            outer = self.parent if isinstance(self.parent, StepCall) else None
-            enclosing = f"{strip_prefix(outer.step)} {outer._mark}" if outer else ""
-            self._mark = turn.add_round(self.step, self._mark, task, enclosing)
         self.step = turn.choose_step(self.step, self._mark, is_saved)
+        turn.check_use(self.step, task, self)
 
     # ---- The methods of `Driver`
 

@@ -218,53 +218,64 @@ class HandoverTest(TurnTestCase):
         self.assertEqual(self.run_turn("b", Command(resume="sure")), ["a", draft, "yes", "sure"])
         self.assertEqual((self.calls, len(self.requests)), (["a"], 1))
 
-    def test_node_that_loops_makes_an_equal_call_once_for_each_answer(self):
-        @tool(once_per=[], repeat=True)
-        def delegate():
-            self.send("bob", "hello")
-
+    def loop_over_answers(self, call, ask=interrupt):
         def chat(state):
-            while interrupt("anything else?") == "again":
-                for _ in range(len(current().name)):  # as a retry decorator can
-                    self.send("ada", "hello")
-                delegate()
+            while ask("anything else?"):
+                call()
 
+        warn_once.cache_clear()
         self.builder = in_sequence(chat)
         self.run_turn("a")
-        warn_once.cache_clear()
+        self.run_turn("b", Command(resume="again"))
+        self.run_turn("c", Command(resume="again"))
+
+    def test_node_that_makes_an_equal_call_after_another_answer_gives_up(self):
+        with self.assertRaisesRegex(GiveUp, "again after an answer"):
+            self.loop_over_answers(partial(self.send, "ada", "hello"))
+        self.assertEqual(self.calls, ["ada"])
+
+    def test_equal_call_after_the_answer_to_a_subgraph_logs_a_warning(self):
+        subgraph = in_sequence(lambda state: {"log": [interrupt("ok?")]}).compile()
         with self.assertLogs("leasekit", "WARNING") as logs:
-            for name in "bb", "c", "ddd":
-                self.attempt(partial(self.handler, question=Command(resume="again")), name=name)
-                self.run_turn(name)
-        self.assertEqual({"before and after an answer" in each for each in logs.output}, {True})
-        self.assertEqual(self.calls, ["ada", "bob"] * 3)
+            self.loop_over_answers(
+                partial(self.send, "ada", "hello"), lambda _: subgraph.invoke({"log": []})
+            )
+        self.assertIn("only replays", logs.output[0])
 
-    def test_retried_node_counts_its_rounds_again(self):
-        def chat(state):
-            while text := interrupt("anything else?"):
-                self.send("ada", text)
-                if len(self.calls) == 2:
-                    fail(state)
+    def test_repeatable_tool_that_a_loop_calls_again_logs_a_warning(self):
+        @tool(once_per=[], repeat=True)
+        def now():
+            return "9:00"
 
-        fail = failing_once()
-        policy = RetryPolicy(retry_on=OSError, initial_interval=0, jitter=False)
-        self.builder = StateGraph(State).add_node(chat, retry_policy=policy).set_entry_point("chat")
-        self.run_turn("a")
-        for name in "bcd":
-            self.run_turn(name, Command(resume=name))
-        self.assertEqual(self.calls, ["ada"] * 3)
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.loop_over_answers(now)
+        self.assertIn("only replays", logs.output[0])
 
-    def test_call_that_an_answer_overtakes_is_not_repeated(self):
-        def send_beside_question(state):  # as parallel tools can
-            if current().name == "a":
-                self.send("ada", "hello")
-            interrupt("ok?")
+    def test_equal_call_in_another_rounds_tool_logs_a_warning(self):
+        @tool(once_per=["number"], repeat=True)
+        def delegate(number):
             self.send("ada", "hello")
 
-        self.builder = in_sequence(send_beside_question)
+        numbers = iter([1, 1, 2])  # the last job replays the first round
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.loop_over_answers(lambda: delegate(next(numbers)))
+        self.assertIn("only replays", logs.output[0])
+
+    def test_retried_node_uses_its_copies_afresh(self):
+        def send_and_ask(state):
+            self.send("ada", "hello")
+            fail(interrupt("ok?"))
+
+        fail, policy = (
+            failing_once(),
+            RetryPolicy(retry_on=OSError, initial_interval=0, jitter=False),
+        )
+        self.builder = StateGraph(State).add_node("ask", send_and_ask, retry_policy=policy)
+        self.builder.set_entry_point("ask")
         self.run_turn("a")
-        self.run_turn("b", Command(resume="yes"))
-        self.assertEqual(self.calls, ["ada"])
+        warn_once.cache_clear()
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_turn("b", Command(resume="yes"))
 
     def test_answer_does_not_approve_another_draft(self):
         ask = in_sequence(lambda state: {"log": [interrupt("ok?")]}).compile()
