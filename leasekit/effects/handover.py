@@ -23,7 +23,7 @@ from leasekit.effects.swap import to_parameters
 from leasekit.effects.transitions import Caller
 from leasekit.errors import GiveUp
 from leasekit.events.logger import warn_once
-from leasekit.lease.calls import ActiveCall, has_work_context
+from leasekit.lease.calls import has_work_context
 
 PREFIX: Final = "earlier turn "  # of a copy that has a result, so that the job can have its own
 SHORT_DIGEST_LENGTH: Final = 8
@@ -92,7 +92,7 @@ class TurnSteps:
         self._calls[step].setdefault(mark, []).append(is_saved or (lambda: False))
         return step
 
-    def check_use(self, step: str, task: Task, call: ActiveCall) -> None:
+    def check_use(self, step: str, task: Task, *, may_repeat: bool) -> None:
         """Raise GiveUp if a task calls a copy again after another answer, as a loop does.
 
         Nothing shows whether it means a new call or wants the result again.
@@ -102,12 +102,12 @@ class TurnSteps:
         counts = self._answer_counts.setdefault((step, task.retry), [])
         counts.append(task.used_answer_count)
         name = strip_prefix(step)
-        if counts[0] != counts[-1] and not call.may_repeat:
+        if counts[0] != counts[-1] and not may_repeat:
             raise GiveUp(
                 f"a node has called the step {name!r} again after an answer, which can mean a new "
                 f"call or the earlier turn's; {REUSE_REMEDY}"
             )
-        if len(counts) > 1 or (call.parent and counts[-1]):  # a replay can have skipped the first
+        if len(counts) > 1 or 0 < task.answer_count <= counts[-1]:  # past this job's answer
             warn_once(REUSE_WARNING, name.partition("(")[0])
 
     def has_called(self, step: str) -> bool:

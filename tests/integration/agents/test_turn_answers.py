@@ -265,6 +265,7 @@ class HandoverTest(TurnTestCase):
         def send_and_ask(state):
             self.send("ada", "hello")
             fail(interrupt("ok?"))
+            self.send("bob", "hello"), self.send("bob", "hello")  # which is this job's own
 
         fail, policy = (
             failing_once(),
