@@ -108,8 +108,8 @@ class AsyncTurnTest(TurnTestCase):
             self.calls.clear()
 
     def test_cancelled_entry_frees_the_thread(self):
-        async def acquire_and_cancel(lease):
-            holder = await acquire(lease)
+        async def acquire_and_cancel(*arguments):
+            holder = await acquire(*arguments)
             tasks[0].cancel()
             await asyncio.sleep(0.05)
             return holder
