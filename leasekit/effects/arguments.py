@@ -24,15 +24,15 @@ def identify(
     values: Mapping[str, object],
     defaults: Mapping[str, object],
     once_per: Collection[str],
-    work_seconds: float,
+    started_at: float,
 ) -> tuple[str, Arguments]:
     """Return the step and the digests of a call, or raise TypeError.
 
-    `work_seconds` is the time since the work began.
+    `started_at` is when the work began, by `time.monotonic`.
     """
     encoded = {name: _encode_argument(tool, name, value) for name, value in values.items()}
     for name in once_per:
-        _check_is_stable(tool, name, values[name], work_seconds)
+        _check_is_stable(tool, name, values[name], started_at)
     step = name_step(tool, {name: encoded[name] for name in once_per})
     unchanged, schema = set(), tool_schemas.find_fields(values)
     for name, default in *defaults.items(), *((k, default_of_field(v)) for k, v in schema.items()):
@@ -85,12 +85,12 @@ def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:
         ) from None
 
 
-def _check_is_stable(tool: str, name: str, value: object, work_seconds: float) -> None:
+def _check_is_stable(tool: str, name: str, value: object, started_at: float) -> None:
     """A value in `once_per` that differs in the next attempt would get a second call."""
     for _, owner in omitted.list_parts(value):
         if encoding.read_attributes(owner) is None:
             continue
-        for field in _list_unstable_fields(owner, work_seconds):
+        for field in _list_unstable_fields(owner, started_at):
             raise TypeError(
                 f"{tool} was not called, because the default_factory of {type(owner).__name__}."
                 f"{field} would give {name!r} another value in the next attempt; put plain values "
@@ -105,7 +105,7 @@ def _check_is_stable(tool: str, name: str, value: object, work_seconds: float) -
         )
 
 
-def _list_unstable_fields(owner: Any, work_seconds: float) -> Iterator[str]:
+def _list_unstable_fields(owner: Any, started_at: float) -> Iterator[str]:
     """Yield each field that a factory is known to have filled with a value that varies."""
     if encoding.is_model(owner):
         for name, field in type(owner).model_fields.items():
@@ -117,16 +117,20 @@ def _list_unstable_fields(owner: Any, work_seconds: float) -> Iterator[str]:
     for each in dataclasses.fields(owner):  # which do not record whether the caller has set them
         if (factory := each.default_factory) is not dataclasses.MISSING:
             value = getattr(owner, each.name)
-            if _is_recent(value, factory, work_seconds) if each.init else _varies(factory):
+            if _is_recent(value, factory, started_at) if each.init else _varies(factory):
                 yield each.name
 
 
-def _is_recent(value: Any, factory: Callable[[], Any], seconds: float) -> bool:
-    """Return whether the factory is a clock, and has shown that value in the last seconds."""
+def _is_recent(value: Any, factory: Callable[[], Any], started_at: float) -> bool:
+    """Return whether the factory is a clock, and has shown that value since the work began."""
     with suppress(Exception):
         if isinstance(value, datetime.datetime):
-            return bool(0 <= (factory() - value).total_seconds() <= seconds)
-        return factory is time.time and bool(0 <= factory() - value <= seconds)
+            age = (factory() - value).total_seconds()
+        elif factory is time.time:
+            age = factory() - value
+        else:
+            return False
+        return bool(0 <= age <= time.monotonic() - started_at)  # read last, in case of a pause
     return False
 
 

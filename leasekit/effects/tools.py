@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import sys
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import cached_property, partial, wraps
@@ -287,10 +286,10 @@ class _Tool:
         self._gate.check_process()
         bound = self._bind(args, kwargs)
         compared = {k: v for k, v in bound.arguments.items() if k not in options.ignore}
-        work_seconds = time.monotonic() - self._gate.calls.started_at
+        started_at = self._gate.calls.started_at
         try:
             step, digests = arguments.identify(
-                self._name, compared, definition.defaults, options.once_per, work_seconds
+                self._name, compared, definition.defaults, options.once_per, started_at
             )
             result_type = definition.result_type
             if self._acts_once and not options.key:

@@ -253,7 +253,12 @@ class ArgumentTest(ValueTestCase):
         self.assert_refused(lambda held: self.book(held, {"a": [Order()]}), "Order.id")
 
     def test_timestamp_is_refused_in_once_per_if_it_is_from_this_attempt(self):
-        for clock in datetime.datetime.now, time.time:
+        def pause_before_second_reading():
+            time.sleep(next(pauses, 0))
+            return datetime.datetime.now()
+
+        pauses = iter([0, 0.05])
+        for clock in pause_before_second_reading, datetime.datetime.now, time.time:
 
             @dataclass
             class Email:
