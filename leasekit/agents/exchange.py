@@ -9,14 +9,13 @@ from datetime import timedelta
 from typing import Any, Final
 
 from leasekit.agents import replies
-from leasekit.agents.model_call import ModelCall
+from leasekit.agents.model_call import CANCELLED, ModelCall
 from leasekit.agents.replies import EventStream, Reply
 from leasekit.effects.binding import Refusal
 
 DECODED_HEADERS: Final = "content-encoding", "content-length"  # wrong for a decoded body
-# How a request can fail, besides with a status or with an exception of the HTTP library.
+# How a request can fail, besides with a status, an exception of the HTTP library or CANCELLED.
 STREAM_ERROR: Final = "stream"
-CANCELLED: Final = "cancelled"
 CUT_SHORT: Final = "the model's stream has ended before its reply was complete"
 
 

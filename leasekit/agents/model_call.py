@@ -6,6 +6,7 @@ coroutines that suspend only for an asynchronous client; see `run_synchronously`
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -13,7 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from leasekit.agents import replies, requests
-from leasekit.agents.reactions import find_reaction, to_words
+from leasekit.agents.reactions import find_reaction, is_error, to_words
 from leasekit.agents.replies import Reply
 from leasekit.blocks.held import enclosing_work, gate_of
 from leasekit.effects import graph_runs, protocol, store
@@ -50,6 +51,12 @@ CHANGED_QUESTION: Final = (
     "that nobody has seen; wrap what the prompt reads with repeat=True, or call interrupt in a "
     "node of its own"
 )
+SUB_AGENT_FAILURE: Final = (
+    "a tool's request to a model has failed, and its caller would go on without that work; if it "
+    "may, catch the error in a wrapped tool with repeat=True; the failure was %s: %s"
+)
+INVALID_REQUEST_STATUSES: Final = "400", "413", "422"  # a parent can correct those, but no retry
+CANCELLED: Final = "cancelled"  # the failure of a request whose caller has stopped waiting
 MIN_COPY_LENGTH: Final = 6  # characters; fewer can occur by chance
 
 
@@ -93,7 +100,9 @@ class ModelCall(StepCall):
             slot, is_new = recording.take(place, request.outline, compared)
             self._slot, self.step = slot, slot.step
             self.enter_turn()
-            self._find_answered_failures()
+            self._steps.repeats.note_progress()
+            continues = departures.note_request(place, request.continues)
+            self._find_answered_failures(continues)
             self._stored = ModelRequest(
                 request.parts,
                 place.name,
@@ -104,7 +113,7 @@ class ModelCall(StepCall):
                 failures={},
                 tool_names={},
                 topic=request.topic,
-                continues=departures.note_request(place, request.continues),
+                continues=continues,
             )
             self._call = (await self.new_call(repeat=True))._replace(request=self._stored)
 
@@ -132,16 +141,28 @@ class ModelCall(StepCall):
         self._steps.departures.note_replay(self.step, self._place, CallSite(self._gate))
         return reply
 
-    def _find_answered_failures(self) -> None:
+    def _find_answered_failures(self, continues: str) -> None:
         self._refusals: dict[str, Refusal] = {}
         self._failures: dict[str, Refusal] = {}
+        self._replaced: list[str] = []  # the steps for which this request is a fallback
         for identity, failure in self._recording.list_unanswered(self._place).items():
             reaction = identity != self.step and find_reaction(self.request, self._place, failure)
             if reaction:
                 answered = self._refusals if reaction.is_certain else self._failures
                 answered[identity] = failure.refusal
-                if failure.is_replay and reaction.output:
+                if not reaction.output:
+                    self._replaced.append(identity)
+                elif failure.is_replay:
                     self._recording.excused.add(digest(reaction.output.describe()))
+                elif failure.subject and is_error(reaction.output):
+                    self._refuse_to_report(failure, continues)
+
+    def _refuse_to_report(self, failure: Failure, continues: str) -> None:
+        """Raise RuntimeError instead of telling a model that its sub-agent's provider is down."""
+        kind, since = failure.refusal.type_name, self._steps.pace.delivered.get(continues, math.inf)
+        needs_attempt = self._steps.failed_requests.needs_attempt(failure.step, since=since)
+        if needs_attempt and kind not in INVALID_REQUEST_STATUSES:
+            raise RuntimeError(SUB_AGENT_FAILURE % (kind, failure.refusal.message))
 
     async def _may_replay(self, reply: BoundStep, differences: list[str]) -> bool:
         """Raise GiveUp if neither the recorded reply nor another one is safe."""
@@ -175,6 +196,7 @@ class ModelCall(StepCall):
         if self.request.repeated_topics:
             step = departures.find_asked_again(self._place, self.request.repeated_topics)
             await self._refuse_to_replace(step, CHANGED_HISTORY)
+            departures.warn_of_asking_again(self.request.repeated_topics)
 
     async def _refuse_to_replace(self, step: str | None, problem: str) -> None:
         if step:
@@ -214,6 +236,8 @@ class ModelCall(StepCall):
         keys = self.request.history, reply.find_id()
         self._steps.departures.note_reply(self.step, self._place, keys)
         self._steps.pace.note_delivery(self._place.name, self.step)
+        for step in self.step, *self._replaced:
+            self._steps.failed_requests.discard(step)
 
     def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
         """Remember how the request has failed, in case a fallback or a parent agent reacts."""
@@ -221,6 +245,8 @@ class ModelCall(StepCall):
         failure = Failure(refusal, self.step, self._place, request.question, is_replay=is_replay)
         failure = failure._replace(subject=request.subject, model=request.model)
         self._recording.note_failure(self.step, failure)
+        if not is_replay and kind != CANCELLED:
+            self._steps.failed_requests.add(self._gate, self.step, kind)
 
     def release(self) -> None:
         """Let a retry have the step, unless it has delivered a reply."""

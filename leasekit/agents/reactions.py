@@ -49,10 +49,12 @@ def find_reaction(request: ParsedRequest, place: Place, failure: Failure) -> Rea
                 return Reaction(failure.had_no_effect, output)
         if clue and clue in to_words(request.question):
             return Reaction(failure.had_no_effect)
-    for output in latest:
-        if True in output.value[1:] or ERROR_REPORT.match(text_of(output.value[0])):
-            return Reaction(False, output)
-    return None
+    return next((Reaction(False, output) for output in latest if is_error(output)), None)
+
+
+def is_error(output: Output) -> bool:
+    """Return whether an output is flagged or worded as the report of an exception."""
+    return True in output.value[1:] or bool(ERROR_REPORT.match(text_of(output.value[0])))
 
 
 def _is_output_of(output: Output, step: str) -> bool:

@@ -38,6 +38,11 @@ REFUSED_WARNING: Final = (
     "step %r has taken effect, although an earlier attempt has gone on without it and has acted on "
     "a model's reply; if your own code has reacted to its refusal, both paths have acted"
 )
+ASKED_AGAIN_WARNING: Final = (
+    "a request asks the question of an earlier attempt's step %r again, after a history that "
+    "already has it; if a session has kept that attempt's messages, the model sees them twice, so "
+    "take the history from the previous job's result"
+)
 ENDED_EARLY: Final = (
     "the work has ended a conversation that an earlier attempt has continued and acted on; wrap "
     "what a validator or a loop's condition reads with repeat=True"
@@ -77,7 +82,7 @@ class Departures:
         self._last_replays: dict[str, tuple[Place, CallSite]] = {}  # that no request has continued
         self._replayed_calls: set[str] = set()  # the digests of their steps
         self._called: set[str] = set()  # the steps of tools and effects
-        self._has_failed = self._has_warned_of_refusal = False
+        self._has_warned_of_refusal = False
 
     def note_request(self, place: Place, continues: str) -> str:
         """Return the step of the reply that a request continues, given its history or its ID."""
@@ -138,29 +143,26 @@ class Departures:
         began_with_it = next((topics[each] for each in topics if each in recorded), False)
         return _find_unaccepted(skipped) if began_with_it else None
 
+    def warn_of_asking_again(self, topics: Mapping[str, bool]) -> None:
+        """Log a warning if a new request repeats a question, even one that has had no reply."""
+        for slot in self._recording.list_unused():
+            request = self._recording.earlier[slot.step].binding.request
+            if request and topics.get(request.topic):
+                get_logger().warning(ASKED_AGAIN_WARNING, slot.step)
+                return
+
     # ---- The end of the work
 
     def watch(self, gate: WriteGate, call: Call) -> None:
         """Check the work when it ends."""
         if self not in gate.end_checks:
             gate.end_checks[self] = partial(self._check_at_end, gate, call)
-            gate.failure_watchers.append(self._note_failure)
-
-    def _note_failure(self, error: BaseException) -> None:
-        self._has_failed = True
 
     def _check_at_end(self, gate: WriteGate, call: Call) -> None:
-        calls = gate.calls
-        has_failed = bool(
-            self._has_failed
-            or calls.decision
-            or calls.unfinished
-            or gate.client.cancellation.reason
-        )
-        skipped = self._list_skipped()
+        has_failed, skipped = gate.has_failed(), self._list_skipped()
         if step := self._find_ended_early(skipped, has_failed=has_failed):
             _note_conflict_before_ending(gate, call._replace(step=step))
-            calls.decide(departure_error(ENDED_EARLY))
+            gate.calls.decide(departure_error(ENDED_EARLY))
         elif not has_failed:
             self._warn(call.caller.name, skipped)
         self._last_replays.clear()  # their sites refer to the gate
@@ -200,11 +202,12 @@ class Departures:
 
     def _list_skipped(self, place: Place | None = None) -> list[Skipped]:
         return [
-            Skipped(step, reply, request)
-            for step, reply in self._recording.list_unused_replies().items()
-            if (request := reply.binding.request)
+            Skipped(slot.step, reply, request)
+            for slot in self._recording.list_unused()
+            if (reply := slot.reply)
+            and (request := reply.binding.request)
             and (place is None or request.place == place.name)
-            and self._recording.effective_starts.find_later(reply)
+            and self._recording.starts.find_later(reply)
         ]
 
 

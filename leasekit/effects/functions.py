@@ -225,6 +225,7 @@ class FunctionCall(StepCall):
             raise doubt
         self._has_started = True
         self._steps.started.add(self.step)
+        self._steps.repeats.note_progress()
         if self._steps.recording.has_requests:
             self._steps.recording.note_start(graph_runs.locate_task(self._gate, use.function))
         if use.context:

@@ -7,7 +7,7 @@ from typing import Final
 
 from leasekit.effects.binding import ModelRequest
 from leasekit.effects.protocol import Driver
-from leasekit.lease.calls import POLL_SECONDS
+from leasekit.lease.calls import POLL_SECONDS, ticks
 
 MAX_SECONDS: Final = 60.0  # a request that seems slower can have been paused
 
@@ -17,16 +17,17 @@ class Pace:
 
     Attributes:
         latest: The step of the latest one in each place. A replay can skip another place.
+        delivered: By step, the tick at which it has delivered its reply.
     """
 
     def __init__(self) -> None:
         self.latest: dict[str, str] = {}
-        self._delivered: set[str] = set()
+        self.delivered: dict[str, int] = {}
 
     def note_delivery(self, place: str, step: str) -> None:
         """Note that a step has delivered its reply."""
         self.latest[place] = step
-        self._delivered.add(step)
+        self.delivered[step] = next(ticks)
 
     async def wait(self, driver: Driver, request: ModelRequest, *, is_last: bool) -> None:
         """Wait for the last reply that arrived during a request, but no longer than that took.
@@ -38,5 +39,5 @@ class Pace:
         may_go = not (is_last or request.waits_for)
         while not (may_go or driver.is_stopping()) and time.monotonic() < deadline:
             # Sleep once more, so that the other reply's caller runs first.
-            may_go = not is_last and request.waits_for in self._delivered
+            may_go = not is_last and request.waits_for in self.delivered
             await driver.sleep(POLL_SECONDS)

@@ -94,7 +94,7 @@ class Recording:
     Attributes:
         has_requests: Whether the work is known to have made a request, in any attempt.
         earlier: The steps of the earlier attempts.
-        effective_starts: Those of them that can have taken effect.
+        starts: The order of the tools and effects among them.
         tool_names: By the ID of each call in a reply, if the server can keep the history.
         excused: The keys of the parts that differ because a replayed exception has another text.
     """
@@ -102,12 +102,11 @@ class Recording:
     def __init__(self, epoch: int) -> None:
         self.has_requests = False
         self.earlier: dict[str, BoundStep] = {}
-        self.effective_starts = Starts({}, includes_refused=False)
+        self.starts = Starts({})
         self.tool_names: dict[str, str] = {}
         self.excused: set[str] = set()
         self._epoch = epoch
         self._start_ticks: dict[Sequence[Sequence[str]], int] = {}  # by the IDs of each task
-        self._starts = Starts({}, includes_refused=True)
         self._last_order: tuple[int, int] | None = None  # of the earlier steps
         self._unused: dict[str, dict[str, Slot]] = defaultdict(dict)  # by family and step
         self._sizes: Counter[str] = Counter()  # of the families
@@ -121,8 +120,7 @@ class Recording:
         """Note the steps of the earlier attempts. A further call adds those that are new."""
         added = {k: v for k, v in stored.items() if v.epoch < self._epoch and k not in self.earlier}
         self.earlier.update(added)
-        self._starts = Starts(self.earlier, includes_refused=True)
-        self.effective_starts = Starts(self.earlier, includes_refused=False)
+        self.starts = Starts(self.earlier)
         self._last_order = max(map(BoundStep.order, self.earlier.values()), default=None)
         for name in sorted(added, key=lambda name: (len(name), name)):  # by number
             step = added[name]
@@ -215,17 +213,17 @@ class Recording:
 
     def find_later_step(self, reply: BoundStep) -> str | None:
         """Return a step with which an earlier attempt may have acted on a reply."""
-        return self._starts.find_later(reply)
+        return self.starts.find_later(reply, includes_refused=True)
 
     def is_last(self, reply: BoundStep) -> bool:
         """Return whether no step of an earlier attempt has followed one of their replies."""
         return reply.epoch != INHERITED_EPOCH and reply.order() == self._last_order
 
-    def list_unused_replies(self) -> dict[str, BoundStep]:
-        """Return the replies of the earlier attempts that no request has taken, by their steps."""
+    def list_unused(self) -> list[Slot]:
+        """Return the steps of the earlier attempts that no request has taken."""
         with self._lock:
             unused = [each for family in self._unused.values() for each in family.values()]
-        return {s.step: s.reply for s in unused if s.reply and s.step in self.earlier}
+        return [slot for slot in unused if slot.step in self.earlier]
 
     def is_accepted(self, reply: BoundStep, differences: Collection[str]) -> bool:
         """A part that an operator has accepted also differs in the requests that follow."""

@@ -9,9 +9,11 @@ from leasekit.backends.base import Session
 from leasekit.effects import graph_tasks, protocol, store
 from leasekit.effects.departures import Departures
 from leasekit.effects.earlier_steps import EarlierSteps
+from leasekit.effects.failed_requests import FailedRequests
 from leasekit.effects.handover import TurnSteps
 from leasekit.effects.pace import Pace
 from leasekit.effects.recording import Recording
+from leasekit.effects.repeats import Repeats
 from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
 from leasekit.lease.calls import ActiveCall
@@ -33,6 +35,8 @@ class Steps:
         recording: The model's replies, and the failures that they answer. Call `load` first.
         departures: What the holder has reached of that recording.
         pace: The order of its replies.
+        failed_requests: Those that have yet to get a reply.
+        repeats: The tools that it keeps calling.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
     """
 
@@ -48,6 +52,8 @@ class Steps:
         self.recording = Recording(epoch)
         self.departures = Departures(self.recording)
         self.pace = Pace()
+        self.failed_requests = FailedRequests()
+        self.repeats = Repeats()
         self.earlier = EarlierSteps({})
         self._is_loaded = epoch == 1
         self._lock = threading.Lock()

@@ -130,7 +130,7 @@ def resolve_step(
     if result is None and stored.effect and stored.effect.binding:
         steps = read_bound_steps(session, name)
         if step in steps and steps[step].has_reply():
-            later_step = Starts(steps, includes_refused=False).find_later(steps[step])
+            later_step = Starts(steps).find_later(steps[step])
             transition = partial(
                 transitions.discard_reply,
                 attempt=attempt,

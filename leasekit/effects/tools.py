@@ -17,7 +17,7 @@ from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.tool_call import ToolCall
-from leasekit.errors import NotPerformed
+from leasekit.errors import GiveUp, NotPerformed
 from leasekit.events.logger import warn_once
 from leasekit.lease.callables import list_bound_values
 from leasekit.lease.calls import ActiveCall, ticks
@@ -184,6 +184,7 @@ class _Tool:
         self._definition = definition
         self._options, self._name = definition.options, definition.name
         # Its checks do not apply to `Held.tool`, which programs for 0.21.0 use.
+        self._is_shared = is_shared
         self._acts_once = is_shared and not self._options.repeat
         self._latest_step = ""
         self._invalid_step = f"{self._name}(?)"  # is owed for a call that names no step
@@ -295,7 +296,8 @@ class _Tool:
             if self._acts_once and not options.key:
                 ignored = [bound.arguments[name] for name in options.ignore]
                 frameworks.check_has_no_retries(self._name, definition.function, ignored)
-        except TypeError as error:  # a framework would pass it to the model, which cannot help
+            steps_of(self._gate).repeats.check(self._name, step, may_stop=self._is_shared)
+        except (TypeError, GiveUp) as error:  # the model could not help if it got this
             self.decide(error)
             raise
 

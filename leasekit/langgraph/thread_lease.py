@@ -63,9 +63,8 @@ class ThreadLease:
     def _claim_name(self, name: str, turn_id: str, session: Session) -> LeaseClient:
         """Release an earlier attempt's lease first, because a wait for it can cost attempts."""
         job, turn = self.gate.client, digest(turn_id)
-        ((owner, epoch, *_),) = session.read((grants.GET_LEASE_AND_FENCE, {"name": name})).results[
-            0
-        ]
+        query = grants.GET_LEASE_AND_FENCE, {"name": name}
+        _, (((owner, epoch, *_),),) = session.read(query)
         holder = OWNER.match(owner)
         if holder and holder["turn"] == turn and int(holder["epoch"]) < job.initial_epoch:
             grants.release(session, Lease(name, owner, epoch, 0), None)

@@ -73,13 +73,14 @@ class WriteGate:
         self.list_child_waits: Callable[[], list[float]] = list
         self.database_waits = Waits()
         self.lock_waits = LockWaits()
+        self._has_raised = False
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
         """Wait for the calls in flight, and then `end`. Suspend only if `is_async`.
 
         `error` is what the user's code raised, if anything.
         """
-        calls = self.calls
+        calls, self._has_raised = self.calls, error is not None
         try:
             calls.close(Phase.WAITING)
             while self.failure_watchers:
@@ -111,6 +112,11 @@ class WriteGate:
         for check in checks.values():
             error = check()
             self.calls.unfinished = self.calls.unfinished or error
+
+    def has_failed(self) -> bool:
+        """Tell an end check whether the work is known not to succeed."""
+        calls, reason = self.calls, self.client.cancellation.reason
+        return bool(self._has_raised or calls.decision or calls.unfinished or reason)
 
     def add_commit_check(self, calls: Sequence[ActiveCall], database: str, check: EndCheck) -> None:
         """Verify that commits are durable before the work, or any of `calls`, counts as done."""

@@ -153,7 +153,7 @@ def _parse_steps(rows: Iterable[Row]) -> tuple[StepStatus, ...]:
     for step, fence, *columns in rows:
         effect = parse_effect(columns)
         statuses[step], bound[step] = _describe_step(step, fence, effect), effect.as_bound_step()
-    starts = Starts(bound, includes_refused=False)
+    starts = Starts(bound)
     replies = sorted((each.order(), step) for step, each in bound.items() if each.has_reply())
     for _, step in replies:
         statuses[step].reply = True

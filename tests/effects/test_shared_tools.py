@@ -5,8 +5,9 @@ import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from unittest.mock import patch
 
-from leasekit import add, coroutines, hold, result
+from leasekit import GiveUp, add, coroutines, hold, result
 from leasekit.agents import current, tool
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
@@ -119,6 +120,26 @@ class SharedToolTest(EffectTestCase):
         with self.assertLogs("leasekit", "WARNING") as logs:
             run_job(lambda held: [*map(switch_heating, ["on", "off", "on"])])
         self.assertIn("switch_heating", logs.output[0])
+
+    def test_loop_that_polls_one_step_gives_up(self):
+        def read_status():
+            return "pending"
+
+        def poll(status, between=int):
+            for number in range(100):
+                with suppress(GiveUp):  # as a framework can
+                    status()
+                between(number)
+
+        shared = tool(once_per=[], repeat=True)(read_status)
+        with self.assertNoLogs("leasekit", "WARNING"):
+            run_job(lambda held: poll(shared))  # a quick batch
+        with patch("leasekit.effects.repeats.INTERVAL_SECONDS", 0):
+            with self.assertNoLogs("leasekit", "WARNING"):
+                run_job(lambda held: poll(shared, self.shared))
+            with self.assertLogs("leasekit", "WARNING"):  # a released program continues
+                run_job(lambda held: poll(held.tool(once_per=[])(read_status)))
+            self.assertRaisesRegex(GiveUp, "read_status", run_job, lambda held: poll(shared))
 
     def test_invalid_option_is_refused_at_the_definition(self):
         self.assertRaises(TypeError, tool, once_per="to")

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import suppress
+from unittest.mock import patch
 
 import agents
 import httpx2
@@ -55,6 +56,26 @@ class DepartureTest(RecordingTestCase):
         self.run_suggestion("--accept")
         self.run_job(handler)
         return call_count
+
+    def test_question_that_a_session_has_kept_logs_a_warning_if_nothing_has_acted(self):
+        def handler(held):
+            session.append({"role": "user", "content": "question"})
+            self.post(messages=session)
+
+        session = []
+        self.attempt(handler)
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.run_job(handler)
+        self.assertIn("session", logs.output[0])
+
+    def test_time_that_each_request_reads_is_no_polling_loop(self):
+        @tool(once_per=[], repeat=True)
+        def now():
+            return "12:00"
+
+        without_interval = patch("leasekit.effects.repeats.INTERVAL_SECONDS", 0)
+        with without_interval, self.assertNoLogs("leasekit", "WARNING"):
+            self.run_job(lambda held: [self.ask_at(now()) for _ in range(4)])
 
     def test_copy_of_a_changed_output_stops_before_a_second_call(self):
         def handler(held):
