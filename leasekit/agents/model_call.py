@@ -6,7 +6,6 @@ coroutines that suspend only for an asynchronous client; see `run_synchronously`
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -14,7 +13,8 @@ from functools import partial
 from typing import Any, Final
 
 from leasekit.agents import replies, requests
-from leasekit.agents.reactions import find_reaction, is_error, to_words
+from leasekit.agents.failed_requests import failed_requests_of
+from leasekit.agents.reactions import find_reaction, to_words
 from leasekit.agents.replies import Reply
 from leasekit.blocks.held import enclosing_work, gate_of
 from leasekit.effects import graph_runs, protocol, store
@@ -23,10 +23,11 @@ from leasekit.effects.call_site import CallSite
 from leasekit.effects.departures import departure_error
 from leasekit.effects.encoding import digest
 from leasekit.effects.recording import Failure, Slot
+from leasekit.effects.repeats import POLLING, WARNING_COUNT
 from leasekit.effects.starts import INTERRUPT
 from leasekit.effects.step_call import StepCall
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
-from leasekit.events.logger import get_logger
+from leasekit.events.logger import get_logger, warn_once
 from leasekit.jobs import values
 from leasekit.lease.calls import ActiveCall, Phase, ticks
 from leasekit.lease.write_gate import WriteGate
@@ -51,11 +52,6 @@ CHANGED_QUESTION: Final = (
     "that nobody has seen; wrap what the prompt reads with repeat=True, or call interrupt in a "
     "node of its own"
 )
-SUB_AGENT_FAILURE: Final = (
-    "a tool's request to a model has failed, and its caller would go on without that work; if it "
-    "may, catch the error in a wrapped tool with repeat=True; the failure was %s: %s"
-)
-INVALID_REQUEST_STATUSES: Final = "400", "413", "422"  # a parent can correct those, but no retry
 CANCELLED: Final = "cancelled"  # the failure of a request whose caller has stopped waiting
 MIN_COPY_LENGTH: Final = 6  # characters; fewer can occur by chance
 
@@ -79,7 +75,7 @@ class ModelCall(StepCall):
     def __init__(self, gate: WriteGate, *, is_async: bool) -> None:
         super().__init__(gate, SOURCE, "model", may_repeat=True, is_async=is_async)
         gate.calls.has_async_tools |= is_async
-        self._recording = self._steps.recording
+        self._recording, self._failed = self._steps.recording, failed_requests_of(gate)
         self._slot: Slot | None = None  # until it has delivered a reply
         self._began_at = time.monotonic()
 
@@ -100,9 +96,9 @@ class ModelCall(StepCall):
             slot, is_new = recording.take(place, request.outline, compared)
             self._slot, self.step = slot, slot.step
             self.enter_turn()
-            self._steps.repeats.note_progress()
-            continues = departures.note_request(place, request.continues)
-            self._find_answered_failures(continues)
+            self._began_tick = self._failed.note_request(request)
+            self._steps.repeats.note_request()
+            self._find_answered_failures()
             self._stored = ModelRequest(
                 request.parts,
                 place.name,
@@ -113,7 +109,7 @@ class ModelCall(StepCall):
                 failures={},
                 tool_names={},
                 topic=request.topic,
-                continues=continues,
+                continues=departures.note_request(place, request.continues),
             )
             self._call = (await self.new_call(repeat=True))._replace(request=self._stored)
 
@@ -123,8 +119,23 @@ class ModelCall(StepCall):
                 return reply
             if answered := recording.find_answered(self.step, self.step):
                 return answered.refusal
+            if failure := self._check_before_sending():
+                return failure
             self._intent = await protocol.run_fenced(self, self._call, store.begin)
             return None
+
+    def _check_before_sending(self) -> Refusal | None:
+        """Return a sub-agent's failure if this request must have it too, or raise RuntimeError."""
+        request, steps = self.request, self._steps
+        self._failed.check_is_no_restart(request, steps.latest_call_tick)
+        since = steps.pace.delivered.get(self._stored.continues, 0)
+        if failure := self._failed.find_hidden(request, since=since):
+            return failure
+        self._failed.warn_of_reports(request, self._tool_reports)
+        for output in request.latest_outputs:
+            if output.name in steps.tools and request.outputs.count(output) == WARNING_COUNT:
+                warn_once(POLLING, output.name)
+        return None
 
     async def _replay(self, slot: Slot, stored: BoundStep, compared: Digests) -> Reply | None:
         if not await self._may_replay(stored, slot.list_differences(compared)):
@@ -141,28 +152,19 @@ class ModelCall(StepCall):
         self._steps.departures.note_replay(self.step, self._place, CallSite(self._gate))
         return reply
 
-    def _find_answered_failures(self, continues: str) -> None:
+    def _find_answered_failures(self) -> None:
         self._refusals: dict[str, Refusal] = {}
         self._failures: dict[str, Refusal] = {}
-        self._replaced: list[str] = []  # the steps for which this request is a fallback
+        self._tool_reports: list[requests.Output] = []  # of the wrapped tools' exceptions
         for identity, failure in self._recording.list_unanswered(self._place).items():
             reaction = identity != self.step and find_reaction(self.request, self._place, failure)
             if reaction:
                 answered = self._refusals if reaction.is_certain else self._failures
                 answered[identity] = failure.refusal
-                if not reaction.output:
-                    self._replaced.append(identity)
-                elif failure.is_replay:
+                if reaction.output and not failure.subject:
+                    self._tool_reports.append(reaction.output)
+                if failure.is_replay and reaction.output:
                     self._recording.excused.add(digest(reaction.output.describe()))
-                elif failure.subject and is_error(reaction.output):
-                    self._refuse_to_report(failure, continues)
-
-    def _refuse_to_report(self, failure: Failure, continues: str) -> None:
-        """Raise RuntimeError instead of telling a model that its sub-agent's provider is down."""
-        kind, since = failure.refusal.type_name, self._steps.pace.delivered.get(continues, math.inf)
-        needs_attempt = self._steps.failed_requests.needs_attempt(failure.step, since=since)
-        if needs_attempt and kind not in INVALID_REQUEST_STATUSES:
-            raise RuntimeError(SUB_AGENT_FAILURE % (kind, failure.refusal.message))
 
     async def _may_replay(self, reply: BoundStep, differences: list[str]) -> bool:
         """Raise GiveUp if neither the recorded reply nor another one is safe."""
@@ -236,8 +238,7 @@ class ModelCall(StepCall):
         keys = self.request.history, reply.find_id()
         self._steps.departures.note_reply(self.step, self._place, keys)
         self._steps.pace.note_delivery(self._place.name, self.step)
-        for step in self.step, *self._replaced:
-            self._steps.failed_requests.discard(step)
+        self._failed.note_reply(self.request)
 
     def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
         """Remember how the request has failed, in case a fallback or a parent agent reacts."""
@@ -246,7 +247,7 @@ class ModelCall(StepCall):
         failure = failure._replace(subject=request.subject, model=request.model)
         self._recording.note_failure(self.step, failure)
         if not is_replay and kind != CANCELLED:
-            self._steps.failed_requests.add(self._gate, self.step, kind)
+            self._failed.note_failure(request, refusal, self._began_tick)
 
     def release(self) -> None:
         """Let a retry have the step, unless it has delivered a reply."""
@@ -272,7 +273,7 @@ def _conflict_error(differences: list[str], later_step: str) -> GiveUp:
     if requests.TIMES in differences:
         remedies.append("get the time from a wrapped tool")
     if differences != [requests.TIMES]:
-        remedies.append("wrap a reading tool with repeat=True, or list it in ignore_outputs")
+        remedies.append("list a reading tool in ignore_outputs, or wrap it with repeat=True")
     return GiveUp(
         f"{CONFLICT_PREFIX} of a model's request: an earlier attempt's differs only in "
         f"{' and '.join(differences)}, and step {later_step!r} has started since its reply; "

@@ -69,7 +69,8 @@ class ParsedRequest(NamedTuple):
     outputs: list[Output]
     latest_outputs: list[Output]  # those that follow the model's last call
     question: str  # the user's latest text
-    subject: str  # a digest that a fallback's request shares, even in another format
+    assignment: str  # a digest of its instructions and that text
+    subject: str  # what a fallback's request shares, even in another format
     model: str  # with the URL
     is_stream: bool
     history: str  # a digest of its instructions and messages
@@ -115,6 +116,7 @@ def parse(
         owner[field] = _remove_times(owner[field], times)
     compared = [TIMES, *(each.describe() for each in outputs if each.name not in ignored)]
     question = _find_question(body, items)
+    assignment = _digest_json(["".join(instructions), question])
     messages = items or [{"role": "user", "content": question}]
     settings = {key: value for key, value in body.items() if key not in HISTORY_FIELDS}
     conversation = body.get("conversation")
@@ -133,7 +135,8 @@ def parse(
         outputs=outputs,
         latest_outputs=latest_outputs,
         question=question,
-        subject=_digest_json(["".join(instructions), question, len(outputs)]),
+        assignment=assignment,
+        subject=f"{assignment} {len(outputs)}",
         model=f"{url} {body.get('model')}",
         is_stream=bool(body.get("stream")),
         history=_digest_history(instructions, messages),

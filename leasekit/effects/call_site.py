@@ -53,14 +53,13 @@ class CallSite:
 
         One that can be skipped too, and has no result, is either owed itself or not needed.
         """
-        if not self.can_be_skipped():
+        if not self._can_be_skipped():
             return False
         if self.has_decided or not self._outer or self._outer[-1].has_result:
             return True
-        return not self._outer[-1].site.can_be_skipped()
+        return not self._outer[-1].site._can_be_skipped()
 
-    def can_be_skipped(self) -> bool:
-        """Return whether an enclosing call has a result, or the task is saved."""
+    def _can_be_skipped(self) -> bool:
         if not self._was_recorded:  # `discard_result` can hide that later
             is_saved = self._is_task_recorded is not None and self._is_task_recorded()
             self._was_recorded = is_saved or any(each.has_result for each in self._outer)

@@ -188,7 +188,9 @@ class FunctionCall(StepCall):
         if call.tick or self.is_tool:
             self.place = self.locate(use.function)
             call = call._replace(place=self.place.name) if call.tick else call
-        steps.departures.note_call(self.step, call.place)
+        steps.latest_call_tick = next(ticks)
+        if steps.departures.note_call(self.step, call.place):
+            steps.repeats.note_progress()
         if task := graph_tasks.find_task(use.function):
             await steps.load(self)
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)

@@ -19,6 +19,7 @@ from leasekit.effects import store, transitions
 from leasekit.effects.binding import INHERITED_EPOCH, UNKNOWN_BINDING
 from leasekit.effects.encoding import digest
 from leasekit.effects.graph_runs import Task
+from leasekit.effects.recording import Place
 from leasekit.effects.swap import to_parameters
 from leasekit.effects.transitions import Caller
 from leasekit.errors import GiveUp
@@ -65,6 +66,7 @@ class TurnSteps:
         self._thread_id = thread_id
         self._thread_key = digest(thread_id)[:SHORT_DIGEST_LENGTH]
         self._copies: dict[str, dict[str, Sequence[str]]] = defaultdict(dict)  # marks, by names
+        self._places: dict[str, str] = {}  # where each copy's call was made
         self._answer_counts: dict[object, list[int]] = {}  # at each use of a copy in a task's run
         # By step and mark, what tells for each call of this attempt whether its task is saved.
         self._calls: dict[str, dict[str, list[IsSaved]]] = defaultdict(dict)
@@ -92,13 +94,14 @@ class TurnSteps:
         self._calls[step].setdefault(mark, []).append(is_saved or (lambda: False))
         return step
 
-    def check_use(self, step: str, task: Task, *, may_repeat: bool) -> None:
+    def check_use(self, step: str, place: Place, *, may_repeat: bool) -> None:
         """Raise GiveUp if a task calls a copy again after another answer, as a loop does.
 
         Nothing shows whether it means a new call or wants the result again.
         """
         if not step.startswith(PREFIX):
             return
+        task = place.task
         counts = self._answer_counts.setdefault((step, task.retry), [])
         counts.append(task.used_answer_count)
         name = strip_prefix(step)
@@ -107,7 +110,8 @@ class TurnSteps:
                 f"a node has called the step {name!r} again after an answer, which can mean a new "
                 f"call or the earlier turn's; {REUSE_REMEDY}"
             )
-        if len(counts) > 1 or 0 < task.answer_count <= counts[-1]:  # past this job's answer
+        is_past_answer = 0 < task.answer_count <= counts[-1]
+        if len(counts) > 1 or is_past_answer or self._places.get(step) != place.name:
             warn_once(REUSE_WARNING, name.partition("(")[0])
 
     def has_called(self, step: str) -> bool:
@@ -139,6 +143,7 @@ class TurnSteps:
             if effect.state == "done" and effect.binding and not effect.binding.request:
                 name = f"{PREFIX}{effect.key[:SHORT_DIGEST_LENGTH]}: {step}"
                 self._copies[step][name] = effect.binding.marks
+                self._places[name] = effect.binding.place
             transition = partial(transitions.inherit, caller=caller, effect=effect)
             store.update_step(session, caller.name, name, transition, caller, has_event=False)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from typing import Final
 
 from leasekit.errors import GiveUp
@@ -11,31 +12,38 @@ from leasekit.events.logger import warn_once
 # A quick batch can have any number of equal calls, so only one counts in each interval.
 INTERVAL_SECONDS: Final = 5.0
 WARNING_COUNT: Final = 3
-MAX_COUNT: Final = 60
-PROBLEM: Final = (
+MAX_IDLE_COUNT: Final = 720
+POLLING: Final = (
     "the work keeps making one call of the tool %s, which only replays its first result; to poll, "
     "remove the wrapper or add the round's number to once_per, and otherwise keep that result"
 )
 
 
 class Repeats:
-    """The calls of one holder since it has last run a step's function or asked a model."""
+    """The calls of one holder since its latest request to a model. Any thread can use it."""
 
     def __init__(self) -> None:
         self._counts: dict[str, tuple[int, float]] = {}  # by step, with the time of the latest
+        self._idle_counts: Counter[str] = Counter()  # since the latest progress
+
+    def note_request(self) -> None:
+        """Start again, because the instructions for each request can call a tool."""
+        self._counts.clear()
+        self.note_progress()
 
     def note_progress(self) -> None:
-        """Note that the work does something else than replaying tools."""
-        self._counts.clear()
+        """Note that the work has reached another step, or has run the function of one."""
+        self._idle_counts.clear()
 
     def check(self, tool: str, step: str, *, may_stop: bool) -> None:
-        """Count a call. Log a warning for a loop, and raise GiveUp if it goes on."""
+        """Count a repeated call. Warn of a loop, and raise GiveUp if it does nothing else."""
         now = time.monotonic()
         count, counted_at = self._counts.get(step, (0, now))
         if count and now < counted_at + INTERVAL_SECONDS:
             return
         self._counts[step] = count + 1, now
-        if may_stop and count >= MAX_COUNT:
-            raise GiveUp(PROBLEM % tool)
+        self._idle_counts[step] += 1
+        if may_stop and self._idle_counts[step] >= MAX_IDLE_COUNT:
+            raise GiveUp(POLLING % tool)
         if count + 1 == WARNING_COUNT:
-            warn_once(PROBLEM, tool)
+            warn_once(POLLING, tool)

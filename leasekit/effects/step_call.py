@@ -87,7 +87,7 @@ class StepCall(ActiveCall):
             raise CancelledError("its turn has ended, so the job that resumes it makes this call")
         is_saved = graph_runs.watch_task(self._gate, function) if task.thread in turns else None
         self.step = turn.choose_step(self.step, self._mark, is_saved)
-        turn.check_use(self.step, task, may_repeat=self.may_repeat)
+        turn.check_use(self.step, self.locate(function), may_repeat=self.may_repeat)
 
     # ---- The methods of `Driver`
 

@@ -9,7 +9,6 @@ from leasekit.backends.base import Session
 from leasekit.effects import graph_tasks, protocol, store
 from leasekit.effects.departures import Departures
 from leasekit.effects.earlier_steps import EarlierSteps
-from leasekit.effects.failed_requests import FailedRequests
 from leasekit.effects.handover import TurnSteps
 from leasekit.effects.pace import Pace
 from leasekit.effects.recording import Recording
@@ -30,12 +29,12 @@ class Steps:
         callers: By step, a hash of the objects to which its first tool was bound.
         started: The steps whose function this holder has called, unless that has refused.
         call_ticks: By step, when a tool last called it.
+        latest_call_tick: When the work last reached a tool or an effect.
         positions: What the steps have taken in LangGraph's tasks.
         turns: The steps of its turn on each LangGraph thread, with the latest last.
         recording: The model's replies, and the failures that they answer. Call `load` first.
         departures: What the holder has reached of that recording.
         pace: The order of its replies.
-        failed_requests: Those that have yet to get a reply.
         repeats: The tools that it keeps calling.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
     """
@@ -47,12 +46,12 @@ class Steps:
         self.callers: dict[str, int] = {}
         self.started: set[str] = set()
         self.call_ticks: dict[str, int] = {}
+        self.latest_call_tick = 0
         self.positions = graph_tasks.Positions()
         self.turns: dict[str, TurnSteps] = {}
         self.recording = Recording(epoch)
         self.departures = Departures(self.recording)
         self.pace = Pace()
-        self.failed_requests = FailedRequests()
         self.repeats = Repeats()
         self.earlier = EarlierSteps({})
         self._is_loaded = epoch == 1

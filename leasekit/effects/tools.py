@@ -283,7 +283,7 @@ class _Tool:
                 stop()
 
     def new_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> ToolCall:
-        definition, options = self._definition, self._options
+        definition, options, steps = self._definition, self._options, steps_of(self._gate)
         self._gate.check_process()
         bound = self._bind(args, kwargs)
         compared = {k: v for k, v in bound.arguments.items() if k not in options.ignore}
@@ -296,14 +296,15 @@ class _Tool:
             if self._acts_once and not options.key:
                 ignored = [bound.arguments[name] for name in options.ignore]
                 frameworks.check_has_no_retries(self._name, definition.function, ignored)
-            steps_of(self._gate).repeats.check(self._name, step, may_stop=self._is_shared)
+            if step in steps.call_ticks:
+                steps.repeats.check(self._name, step, may_stop=self._is_shared)
         except (TypeError, GiveUp) as error:  # the model could not help if it got this
             self.decide(error)
             raise
 
         self._warn_of_shared_step(step, bound.arguments)
         self._warn_of_return(step)
-        steps_of(self._gate).call_ticks[step] = next(ticks)
+        steps.call_ticks[step] = next(ticks)
         function = partial(definition.function, *args, **kwargs)  # `graph_tasks` can search this
 
         def call_function(key: str) -> object:

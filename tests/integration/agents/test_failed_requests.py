@@ -1,21 +1,22 @@
-"""What a job does when a framework passes a provider's error to a parent agent's model."""
+"""What a job does when a framework hides a provider's error, or a tool's stale result."""
 
 import asyncio
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
+from contextlib import suppress
 from functools import partial
-from unittest.mock import patch
 
 import agents
 import httpx2
+import openai
 
+from leasekit import NotPerformed
 from leasekit.agents import tool
+from leasekit.events.logger import warn_once
 from tests.integration.agents.applications import ApplicationTestCase
 from tests.integration.agents.models import URL
 from tests.integration.agents.requests import HISTORIES, RecordingTestCase
 
-QUESTION = {"role": "user", "content": "question"}
+HIDDEN = agents.default_tool_error_function(None, ValueError())
+TOO_LONG = {"code": "context_length_exceeded"}
 
 
 class SubAgentTest(ApplicationTestCase):
@@ -31,93 +32,148 @@ class SubAgentTest(ApplicationTestCase):
         self.statuses = [500]
         child = self.openai_agent(tools=[agents.function_tool(self.send_email)])
         parent = self.openai_agent(tools=[child.as_tool("delegate", "Send an email.")])
-        with self.assertLogs("openai.agents"):
-            self.assertRaisesRegex(RuntimeError, "500", self.run_job, handler)
+        with self.assertLogs("openai.agents"), self.assertLogs("leasekit", "WARNING"):
+            self.assertRaisesRegex(openai.InternalServerError, "500", self.run_job, handler)
         self.assert_reports(self.run_job(handler), 2)
 
 
 class FailedRequestTest(RecordingTestCase):
-    def answer(self, request):
-        model = request["model"]
-        return httpx2.Response(int(model)) if model.isdecimal() else super().answer(request)
+    def setUp(self):
+        super().setUp()
+        self.failures = []
+        warn_once.cache_clear()
 
-    def fail_with(self, status=503):
-        self.client().post(f"{URL}/responses", json={"model": str(status), "input": "task"})
-        return "Error: no reply"
+    def answer(self, request):
+        return self.failures.pop() if self.failures else super().answer(request)
+
+    def send(self, text, *outputs, model="fake", failure=None):
+        """Make a request of an agent that has called a tool for each output."""
+        call, report = HISTORIES["responses"]
+        items = [{"role": "user", "content": text}]
+        for output in outputs:
+            items += call, {**report, "output": output}
+        self.failures += [failure] if failure else []
+        return self.client().post(f"{URL}/responses", json={"model": model, "input": items})
+
+    def fail_task(self, *outputs, status=503, **body):
+        self.send("task", *outputs, failure=httpx2.Response(status, json=body))
+        return HIDDEN
 
     def delegate(self, sub_agent):
-        """Run a parent's conversation, which has one call of a tool."""
-        self.post("responses", input=[QUESTION])
-        call, output = HISTORIES["responses"]
-        return self.post("responses", input=[QUESTION, call, {**output, "output": sub_agent()}])
+        """Return the status of a parent's request that reports the output of a tool."""
+        self.send("question")
+        return self.send("question", sub_agent()).status_code
 
-    def assert_only_warns(self, handler, name="job"):
+    def assert_delegates(self, sub_agent, status, warning, name="job"):
         with self.assertLogs("leasekit", "WARNING") as logs:
-            self.run_job(handler, name=name)
-        self.assertIn("without a reply", logs.output[0])
+            self.assertEqual(self.run_job(lambda _: self.delegate(sub_agent), name=name), status)
+        self.assertIn(warning, "".join(logs.output))
 
-    def test_report_of_a_providers_error_fails_the_attempt(self):
-        def on_thread():
-            with ThreadPoolExecutor() as pool:
-                return pool.submit(copy_context().run, self.fail_with).result()
-
-        @tool(once_per=[], repeat=True)
-        def raising():
-            raise ValueError(self.fail_with())
-
-        def in_wrapped_tool():
-            self.assertRaises(ValueError, raising)
-            return "Error: no reply"
-
-        for sub_agent in self.fail_with, on_thread, in_wrapped_tool:
-            with (
-                self.assertNoLogs("leasekit", "WARNING"),
-                self.assertRaisesRegex(RuntimeError, "503"),
-            ):
-                self.run_job(lambda _, each=sub_agent: self.delegate(each), name=sub_agent.__name__)
-
-    def test_work_goes_on_if_no_attempt_would_help_or_the_tool_has_an_answer(self):
-        @tool(once_per=[], repeat=True)
-        def optional():
-            return self.fail_with()
-
+    def test_parent_goes_on_if_no_attempt_would_help_or_the_user_handles_the_error(self):
         for name, sub_agent in {
-            "invalid request": partial(self.fail_with, 400),
-            "recorded result": optional,
-            "own answer": lambda: self.fail_with() and "sunny",
+            "invalid": partial(self.fail_task, status=400),
+            "invalid in the body": partial(self.fail_task, status=200, error=TOO_LONG),
+            "own report": lambda: self.fail_task() and "Error: no reply",
+            "own answer": lambda: self.fail_task() and "sunny",
         }.items():
-            self.assert_only_warns(lambda _, each=sub_agent: self.delegate(each), name)
+            self.assert_delegates(sub_agent, 200, "no reply", name)
+
+    def test_parent_stops_for_a_wrong_key_although_its_type_is_that_of_an_invalid_request(self):
+        error = {"type": "invalid_request_error"}
+        self.assert_delegates(partial(self.fail_task, status=401, error=error), 502, "no reply")
+
+    def test_warning_does_not_wait_for_the_end_of_an_attempt_that_can_crash(self):
+        def handler(held):
+            with self.assertLogs("leasekit", "WARNING"):
+                self.delegate(lambda: self.fail_task() and "Error: no reply")
+
+        with self.assertNoLogs("leasekit", "WARNING"):  # a second time
+            self.run_job(handler)
+
+    def test_any_other_hidden_exception_logs_a_warning_unless_a_wrapped_tool_has_raised_it(self):
+        @tool(once_per=[])
+        def search():
+            raise NotPerformed
+
+        def refuse():
+            self.assertRaises(NotPerformed, search)
+            return HIDDEN
+
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_job(lambda _: self.delegate(refuse), name="wrapped")
+        self.assert_delegates(lambda: HIDDEN, 200, "failure_error_function")
 
     def test_failure_of_an_earlier_item_is_not_that_of_a_tool(self):
-        self.assert_only_warns(lambda _: [self.fail_with(), self.delegate(lambda: "Error: x")])
+        with self.assertLogs("leasekit", "WARNING"):
+            status = self.run_job(lambda _: self.fail_task() and self.delegate(lambda: HIDDEN))
+        self.assertEqual(status, 200)
 
-    def test_failure_of_a_parallel_agent_is_not_that_of_a_tool(self):
-        def back_off():
-            self.fail_with()
-            has_failed.set()
-            may_end.wait(10)
+    def test_failure_that_a_parallel_agent_can_retry_is_not_that_of_a_tool(self):
+        async def back_off():
+            self.fail_task()
+            await asyncio.Event().wait()
 
-        def failing_tool():
-            thread = threading.Thread(target=copy_context().run, args=[back_off])
-            thread.start()
-            self.addCleanup(thread.join)
-            self.addCleanup(may_end.set)
-            has_failed.wait(10)
-            return "Error: no such order"
+        async def converse():
+            self.send("question")
+            parallel = asyncio.create_task(back_off())
+            await asyncio.sleep(0)
+            status = self.send("question", HIDDEN).status_code
+            parallel.cancel()
+            return status
 
-        has_failed, may_end = threading.Event(), threading.Event()
-        self.assert_only_warns(lambda _: self.delegate(failing_tool))
+        with self.assertLogs("leasekit", "WARNING"):
+            self.assertEqual(self.run_job(lambda _: asyncio.run(converse())), 200)
 
     def test_retry_or_fallback_that_has_a_reply_logs_nothing(self):
-        def with_retry():
-            with patch.object(self, "answer", return_value=httpx2.Response(503)):
-                self.client().post(f"{URL}/responses", json={"model": "fake", "input": "task"})
-            return self.post("responses", input="task")
+        for model in "fake", "fallback":
 
-        def with_fallback():
-            self.fail_with()
-            return self.post("responses", input="task")
+            def sub_agent(model=model):
+                self.fail_task()
+                return self.send("task", model=model).text
 
-        for sub_agent in with_retry, with_fallback:
             with self.assertNoLogs("leasekit", "WARNING"):
-                self.run_job(lambda _, each=sub_agent: self.delegate(each), name=sub_agent.__name__)
+                self.run_job(lambda _: self.delegate(sub_agent), name=model)
+
+    def test_agent_that_starts_again_after_acting_is_continued_by_the_next_attempt(self):
+        def handler(held):
+            for _ in range(2):  # as a retry decorator does
+                with suppress(RuntimeError):
+                    self.pay(self.send("task").json()["id"])
+                    failure = failures.pop() if failures else None
+                    if self.send("task", "paid", failure=failure).is_success:
+                        return
+
+        failures = [httpx2.Response(429)]
+        with self.assertLogs("leasekit", "WARNING"):
+            self.assertRaisesRegex(RuntimeError, "started again.*429", self.run_job, handler)
+        self.run_job(handler)
+        self.assertEqual(len(self.calls), 1)
+
+    def test_agent_that_has_resumed_from_a_checkpoint_does_not_start_again(self):
+        with self.assertLogs("leasekit", "WARNING"), self.assertRaisesRegex(RuntimeError, "again"):
+            self.run_job(lambda _: [self.fail_task("paid"), self.send("task")])
+
+    def test_retry_other_agent_and_restart_without_a_call_go_on(self):
+        def handler(held):
+            self.pay("before the agent")
+            self.send("task")
+            self.fail_task("found")
+            self.send("task")
+            self.pay("afterwards")
+            self.send("other task")
+            self.send("task", "found")
+
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_job(handler)
+
+    def test_model_that_polls_a_wrapped_tool_gets_a_warning(self):
+        @tool(once_per=[], repeat=True)
+        def search():
+            return "pending"
+
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_job(lambda _: self.send("task", *["pending"] * 3).text, name="not wrapped")
+            self.run_job(lambda _: self.send("task", search(), "a", "b").text, name="other calls")
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.run_job(lambda _: self.send("task", *(search() for _ in range(3))).text)
+        self.assertIn("to poll", logs.output[0])

@@ -256,9 +256,13 @@ class HandoverTest(TurnTestCase):
         def delegate(number):
             self.send("ada", "hello")
 
+        @task
+        def ask(question):
+            return interrupt(question)
+
         numbers = iter([1, 1, 2])  # the last job replays the first round
         with self.assertLogs("leasekit", "WARNING") as logs:
-            self.loop_over_answers(lambda: delegate(next(numbers)))
+            self.loop_over_answers(lambda: delegate(next(numbers)), lambda q: ask(q).result())
         self.assertIn("only replays", logs.output[0])
 
     def test_retried_node_uses_its_copies_afresh(self):
