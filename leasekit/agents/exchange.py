@@ -9,7 +9,8 @@ from datetime import timedelta
 from typing import Any, Final
 
 from leasekit.agents import replies
-from leasekit.agents.model_call import CANCELLED, ModelCall
+from leasekit.agents.failed_requests import CANCELLED
+from leasekit.agents.model_call import ModelCall
 from leasekit.agents.replies import EventStream, Reply
 from leasekit.effects.binding import Refusal
 

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import json
 import re
-import sys
-from collections.abc import Collection
-from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
-from leasekit.agents.reactions import is_error
+from leasekit.agents.reactions import Reaction, is_error, to_words
+from leasekit.agents.replies import load_object
 from leasekit.agents.requests import Output, ParsedRequest, text_of
 from leasekit.effects.binding import Refusal
 from leasekit.events.logger import get_logger, warn_once
@@ -22,6 +21,7 @@ from leasekit.lease.write_gate import WriteGate
 
 # The Agents SDK reports any exception in this way, although the user has not asked it to.
 HIDDEN_ERROR: Final = "An error occurred while running the tool"
+CANCELLED: Final = "cancelled"  # the failure of a request whose caller has stopped waiting
 INVALID_STATUSES: Final = "400", "413", "422"
 INVALID_IN_BODY: Final = re.compile("invalid_request_error|context_length_exceeded")
 
@@ -41,86 +41,103 @@ HIDDEN_WARNING: Final = (
 
 
 class _Failed(NamedTuple):
+    step: str
     refusal: Refusal
-    agent: tuple[str, str]  # its assignment and its model
-    output_count: int
-    began_tick: int
-    task: Any  # of asyncio
+    opening: str  # the history of its run's first request, unless it is that one
+    question: str  # as words
+    tick: int
 
-    def is_final(self) -> bool:
-        """Return whether only a later attempt can get the reply.
-
-        No attempt helps an invalid request, and a parallel agent's SDK may yet retry.
-        """
+    def is_invalid(self) -> bool:
+        """Return whether the provider would reject the request in every attempt."""
         kind, message = self.refusal.type_name, self.refusal.message
-        has_status = kind.isdecimal() and kind != "200"
-        if kind in INVALID_STATUSES or (not has_status and INVALID_IN_BODY.search(message)):
-            return False
-        return self.task is None or self.task.done() or self.task is _current_task()
+        if kind.isdecimal() and kind != "200":
+            return kind in INVALID_STATUSES
+        return bool(INVALID_IN_BODY.search(message))
+
+    def is_restarted_by(self, request: ParsedRequest) -> bool:
+        """Return whether a request begins its run again, perhaps after a session's copy of it."""
+        asks_again = request.repeated_topics and to_words(request.question) == self.question
+        return bool(self.opening and (asks_again or request.history == self.opening))
+
+    def belongs_to(self, output: Output) -> bool:
+        """Return whether its question has all the arguments of a tool's call."""
+        arguments = load_object(str(output.arguments).encode()).values()
+        return bool(arguments) and all(to_words(each) in self.question for each in arguments)
 
     def describe(self) -> str:
         return f"{self.refusal.type_name} {self.refusal.message}"
 
 
 class FailedRequests:
-    """The requests of one holder that neither a retry nor a fallback model has answered."""
+    """The requests of one holder that neither a retry nor a fallback model has answered.
+
+    `acted_tick` is when the work last reached a tool or an effect that is not repeatable.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
         self._by_subject: dict[str, _Failed] = {}
-        self._first_ticks: dict[tuple[str, str], int] = {}  # of each agent
+        self._reply_ticks: dict[str, int] = {}  # by the history of each request
         self._has_warned = False
 
-    def note_request(self, request: ParsedRequest) -> int:
-        """Return the tick at which a request begins."""
-        tick = next(ticks)
-        # An agent that continues from a checkpoint can have acted before this attempt.
-        self._first_ticks.setdefault(_agent_of(request), -1 if request.outputs else tick)
-        return tick
-
-    def note_failure(self, request: ParsedRequest, refusal: Refusal, began_tick: int) -> None:
-        """Note that a request of the running code has failed."""
+    def note_failure(self, step: str, request: ParsedRequest, refusal: Refusal) -> None:
+        """Note that a request has failed."""
+        opening = request.find_opening()
         self._by_subject[request.subject] = _Failed(
-            refusal, _agent_of(request), len(request.outputs), began_tick, _current_task()
+            step,
+            refusal,
+            "" if opening == request.history else opening,
+            to_words(request.question),
+            next(ticks),
         )
 
-    def note_reply(self, request: ParsedRequest) -> None:
-        """Note that a request has a reply."""
-        self._by_subject.pop(request.subject, None)
+    def note_reply(self, step: str, request: ParsedRequest, acted_tick: int) -> None:
+        """Note that a request has a reply. One of another run does not make up for a failure."""
+        self._reply_ticks[request.history] = next(ticks)
+        failed = self._by_subject.get(request.subject)
+        if failed and (failed.step == step or acted_tick < failed.tick):
+            self._by_subject.pop(request.subject, None)
 
-    def check_is_no_restart(self, request: ParsedRequest, latest_call_tick: int) -> None:
-        """Raise RuntimeError if a request begins a failed agent's run again, after a call."""
-        agent = _agent_of(request)
-        for failed in self._list_final():
-            is_restart = failed.agent == agent and len(request.outputs) < failed.output_count
-            if is_restart and latest_call_tick > self._first_ticks[agent]:
+    def check_is_no_restart(self, request: ParsedRequest, acted_tick: int) -> None:
+        """Raise RuntimeError if a request begins a failed run again, and that run has acted."""
+        for failed in self._by_subject.copy().values():
+            # A run that has continued from a checkpoint has begun before this attempt.
+            has_acted = acted_tick > self._reply_ticks.get(failed.opening, -1)
+            if failed.is_restarted_by(request) and has_acted and not failed.is_invalid():
                 raise RuntimeError(RESTARTED % failed.describe())
 
-    def find_hidden(self, request: ParsedRequest, *, since: int) -> Refusal | None:
-        """Return the failure for a request that would report one which began after a tick."""
-        if any(map(_hides_error, request.latest_outputs)):
-            for failed in self._list_final():
-                if failed.began_tick > since:
-                    body = {"error": {"message": PASSED_ON % failed.describe()}}
-                    return Refusal({}, "502", json.dumps(body), None)
+    def find_hidden(self, request: ParsedRequest, reactions: Sequence[Reaction]) -> Refusal | None:
+        """Return the failure for a request that would hide a sub-agent's.
+
+        `reactions` are those of the request to the exceptions of wrapped tools.
+        """
+        refused = [each.output for each in reactions if each.is_certain]
+        hidden = [each for each in request.latest_outputs if _hides_error(each)]
+        for failed in self._list_unanswered():
+            is_hidden = any(failed.belongs_to(each) for each in hidden if each not in refused)
+            if is_hidden and not failed.is_invalid():
+                body = {"error": {"message": PASSED_ON % failed.describe()}}
+                return Refusal({}, "502", json.dumps(body), None)
         return None
 
-    def _list_final(self) -> list[_Failed]:
-        return [each for each in self._by_subject.copy().values() if each.is_final()]
-
-    def warn_of_reports(self, request: ParsedRequest, explained: Collection[Output]) -> None:
+    def warn_of_reports(self, request: ParsedRequest, reactions: Sequence[Reaction]) -> None:
         """Warn of the errors that a request reports, except for those of wrapped tools."""
+        explained = [each.output for each in reactions]
         for output in request.latest_outputs:
-            if is_error(output) and self._list_final():
+            if is_error(output) and output not in explained:
                 self.warn()  # now, because a crash can follow
-            if _hides_error(output) and output not in explained:
-                warn_once(HIDDEN_WARNING, output.name)
+                if _hides_error(output):
+                    warn_once(HIDDEN_WARNING, output.name)
 
     def warn(self) -> None:
         """Log one warning if a request lacks its reply. A later attempt can skip that request."""
-        if (failed := [*self._by_subject.copy().values()]) and not self._has_warned:
+        if (failed := self._list_unanswered()) and not self._has_warned:
             self._has_warned = True
             get_logger().warning(UNANSWERED_WARNING, self._name, failed[0].refusal.type_name)
+
+    def _list_unanswered(self) -> list[_Failed]:
+        failed = self._by_subject.copy().values()
+        return [each for each in failed if each.refusal.type_name != CANCELLED]
 
 
 def failed_requests_of(gate: WriteGate) -> FailedRequests:
@@ -132,15 +149,5 @@ def failed_requests_of(gate: WriteGate) -> FailedRequests:
     return failed
 
 
-def _agent_of(request: ParsedRequest) -> tuple[str, str]:
-    return request.assignment, request.model
-
-
 def _hides_error(output: Output) -> bool:
     return text_of(output.value[0]).startswith(HIDDEN_ERROR)
-
-
-def _current_task() -> object:
-    with suppress(KeyError, RuntimeError):  # no event loop is running
-        return sys.modules["asyncio"].current_task()
-    return None

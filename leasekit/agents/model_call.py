@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from leasekit.agents import replies, requests
 from leasekit.agents.failed_requests import failed_requests_of
-from leasekit.agents.reactions import find_reaction, to_words
+from leasekit.agents.reactions import Reaction, find_reaction, to_words
 from leasekit.agents.replies import Reply
 from leasekit.blocks.held import enclosing_work, gate_of
 from leasekit.effects import graph_runs, protocol, store
@@ -52,7 +52,6 @@ CHANGED_QUESTION: Final = (
     "that nobody has seen; wrap what the prompt reads with repeat=True, or call interrupt in a "
     "node of its own"
 )
-CANCELLED: Final = "cancelled"  # the failure of a request whose caller has stopped waiting
 MIN_COPY_LENGTH: Final = 6  # characters; fewer can occur by chance
 
 
@@ -96,7 +95,6 @@ class ModelCall(StepCall):
             slot, is_new = recording.take(place, request.outline, compared)
             self._slot, self.step = slot, slot.step
             self.enter_turn()
-            self._began_tick = self._failed.note_request(request)
             self._steps.repeats.note_request()
             self._find_answered_failures()
             self._stored = ModelRequest(
@@ -127,13 +125,15 @@ class ModelCall(StepCall):
     def _check_before_sending(self) -> Refusal | None:
         """Return a sub-agent's failure if this request must have it too, or raise RuntimeError."""
         request, steps = self.request, self._steps
-        self._failed.check_is_no_restart(request, steps.latest_call_tick)
-        since = steps.pace.delivered.get(self._stored.continues, 0)
-        if failure := self._failed.find_hidden(request, since=since):
+        self._failed.check_is_no_restart(request, steps.acted_tick)
+        if failure := self._failed.find_hidden(request, self._tool_reactions):
             return failure
-        self._failed.warn_of_reports(request, self._tool_reports)
+        self._failed.warn_of_reports(request, self._tool_reactions)
         for output in request.latest_outputs:
-            if output.name in steps.tools and request.outputs.count(output) == WARNING_COUNT:
+            if (
+                output.name in steps.repeats.tools
+                and request.outputs.count(output) >= WARNING_COUNT
+            ):
                 warn_once(POLLING, output.name)
         return None
 
@@ -155,14 +155,14 @@ class ModelCall(StepCall):
     def _find_answered_failures(self) -> None:
         self._refusals: dict[str, Refusal] = {}
         self._failures: dict[str, Refusal] = {}
-        self._tool_reports: list[requests.Output] = []  # of the wrapped tools' exceptions
+        self._tool_reactions: list[Reaction] = []
         for identity, failure in self._recording.list_unanswered(self._place).items():
             reaction = identity != self.step and find_reaction(self.request, self._place, failure)
             if reaction:
                 answered = self._refusals if reaction.is_certain else self._failures
                 answered[identity] = failure.refusal
-                if reaction.output and not failure.subject:
-                    self._tool_reports.append(reaction.output)
+                if not failure.subject:
+                    self._tool_reactions.append(reaction)
                 if failure.is_replay and reaction.output:
                     self._recording.excused.add(digest(reaction.output.describe()))
 
@@ -238,7 +238,7 @@ class ModelCall(StepCall):
         keys = self.request.history, reply.find_id()
         self._steps.departures.note_reply(self.step, self._place, keys)
         self._steps.pace.note_delivery(self._place.name, self.step)
-        self._failed.note_reply(self.request)
+        self._failed.note_reply(self.step, self.request, self._steps.acted_tick)
 
     def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
         """Remember how the request has failed, in case a fallback or a parent agent reacts."""
@@ -246,8 +246,7 @@ class ModelCall(StepCall):
         failure = Failure(refusal, self.step, self._place, request.question, is_replay=is_replay)
         failure = failure._replace(subject=request.subject, model=request.model)
         self._recording.note_failure(self.step, failure)
-        if not is_replay and kind != CANCELLED:
-            self._failed.note_failure(request, refusal, self._began_tick)
+        self._failed.note_failure(self.step, request, refusal)
 
     def release(self) -> None:
         """Let a retry have the step, unless it has delivered a reply."""

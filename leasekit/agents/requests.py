@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
@@ -69,11 +69,11 @@ class ParsedRequest(NamedTuple):
     outputs: list[Output]
     latest_outputs: list[Output]  # those that follow the model's last call
     question: str  # the user's latest text
-    assignment: str  # a digest of its instructions and that text
-    subject: str  # what a fallback's request shares, even in another format
+    subject: str  # a digest that a fallback's request shares, even in another format
     model: str  # with the URL
     is_stream: bool
     history: str  # a digest of its instructions and messages
+    find_opening: Callable[[], str]  # returns the history up to the user's latest text
     continues: str  # the ID of the last reply in its history, or else the history before that
     topic: str  # a digest of its settings and the user's texts, if it ends with one
     # If it asks again, the topics that its history has had, in order, and whether each has ended
@@ -116,7 +116,6 @@ def parse(
         owner[field] = _remove_times(owner[field], times)
     compared = [TIMES, *(each.describe() for each in outputs if each.name not in ignored)]
     question = _find_question(body, items)
-    assignment = _digest_json(["".join(instructions), question])
     messages = items or [{"role": "user", "content": question}]
     settings = {key: value for key, value in body.items() if key not in HISTORY_FIELDS}
     conversation = body.get("conversation")
@@ -135,11 +134,11 @@ def parse(
         outputs=outputs,
         latest_outputs=latest_outputs,
         question=question,
-        assignment=assignment,
-        subject=f"{assignment} {len(outputs)}",
+        subject=_digest_json(["".join(instructions), question, len(outputs)]),
         model=f"{url} {body.get('model')}",
         is_stream=bool(body.get("stream")),
         history=_digest_history(instructions, messages),
+        find_opening=lambda: _digest_history(instructions, _list_up_to_question(messages)),
         continues=previous_id or _digest_history(instructions, _list_before_reply(messages)),
         topic=topic,
         repeated_topics=repeated_topics,
@@ -164,6 +163,13 @@ def _is_from_model(item: dict[str, Any]) -> bool:
 def _list_before_reply(items: list[dict[str, Any]]) -> list[dict[str, Any]]:
     up_to_reply = dropwhile(lambda each: not _is_from_model(each), reversed(items))
     return [*dropwhile(_is_from_model, up_to_reply)][::-1]
+
+
+def _list_up_to_question(items: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    def is_no_question(item: dict[str, Any]) -> bool:
+        return item.get("role") != "user" or not text_of(item.get("content"))
+
+    return [*dropwhile(is_no_question, reversed(items))][::-1]
 
 
 def _list_user_texts(items: list[dict[str, Any]]) -> tuple[list[str], list[str]]:

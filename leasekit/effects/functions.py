@@ -188,9 +188,10 @@ class FunctionCall(StepCall):
         if call.tick or self.is_tool:
             self.place = self.locate(use.function)
             call = call._replace(place=self.place.name) if call.tick else call
-        steps.latest_call_tick = next(ticks)
+        if not use.repeat:
+            steps.acted_tick = next(ticks)
         if steps.departures.note_call(self.step, call.place):
-            steps.repeats.note_progress()
+            steps.repeats.note_progress(self.step)
         if task := graph_tasks.find_task(use.function):
             await steps.load(self)
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
@@ -227,7 +228,7 @@ class FunctionCall(StepCall):
             raise doubt
         self._has_started = True
         self._steps.started.add(self.step)
-        self._steps.repeats.note_progress()
+        self._steps.repeats.note_progress(self.step)
         if self._steps.recording.has_requests:
             self._steps.recording.note_start(graph_runs.locate_task(self._gate, use.function))
         if use.context:

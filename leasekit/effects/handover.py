@@ -111,7 +111,8 @@ class TurnSteps:
                 f"call or the earlier turn's; {REUSE_REMEDY}"
             )
         is_past_answer = 0 < task.answer_count <= counts[-1]
-        if len(counts) > 1 or is_past_answer or self._places.get(step) != place.name:
+        has_moved = not may_repeat and self._places.get(step) != place.name
+        if len(counts) > 1 or is_past_answer or has_moved:
             warn_once(REUSE_WARNING, name.partition("(")[0])
 
     def has_called(self, step: str) -> bool:

@@ -7,7 +7,7 @@ from typing import Final
 
 from leasekit.effects.binding import ModelRequest
 from leasekit.effects.protocol import Driver
-from leasekit.lease.calls import POLL_SECONDS, ticks
+from leasekit.lease.calls import POLL_SECONDS
 
 MAX_SECONDS: Final = 60.0  # a request that seems slower can have been paused
 
@@ -17,17 +17,16 @@ class Pace:
 
     Attributes:
         latest: The step of the latest one in each place. A replay can skip another place.
-        delivered: By step, the tick at which it has delivered its reply.
     """
 
     def __init__(self) -> None:
         self.latest: dict[str, str] = {}
-        self.delivered: dict[str, int] = {}
+        self._delivered: set[str] = set()
 
     def note_delivery(self, place: str, step: str) -> None:
         """Note that a step has delivered its reply."""
         self.latest[place] = step
-        self.delivered[step] = next(ticks)
+        self._delivered.add(step)
 
     async def wait(self, driver: Driver, request: ModelRequest, *, is_last: bool) -> None:
         """Wait for the last reply that arrived during a request, but no longer than that took.
@@ -39,5 +38,5 @@ class Pace:
         may_go = not (is_last or request.waits_for)
         while not (may_go or driver.is_stopping()) and time.monotonic() < deadline:
             # Sleep once more, so that the other reply's caller runs first.
-            may_go = not is_last and request.waits_for in self.delivered
+            may_go = not is_last and request.waits_for in self._delivered
             await driver.sleep(POLL_SECONDS)

@@ -20,23 +20,30 @@ POLLING: Final = (
 
 
 class Repeats:
-    """The calls of one holder since its latest request to a model. Any thread can use it."""
+    """The calls of one holder since its latest request to a model. Any thread can use it.
+
+    Attributes:
+        tools: The names of those whose calls the holder has repeated at any time.
+    """
 
     def __init__(self) -> None:
+        self.tools: set[str] = set()
         self._counts: dict[str, tuple[int, float]] = {}  # by step, with the time of the latest
         self._idle_counts: Counter[str] = Counter()  # since the latest progress
 
     def note_request(self) -> None:
         """Start again, because the instructions for each request can call a tool."""
         self._counts.clear()
-        self.note_progress()
+        self._idle_counts.clear()
 
-    def note_progress(self) -> None:
-        """Note that the work has reached another step, or has run the function of one."""
+    def note_progress(self, step: str) -> None:
+        """Note that the work has reached a step for the first time, or has run its function."""
+        self._counts.pop(step, None)
         self._idle_counts.clear()
 
     def check(self, tool: str, step: str, *, may_stop: bool) -> None:
         """Count a repeated call. Warn of a loop, and raise GiveUp if it does nothing else."""
+        self.tools.add(tool)
         now = time.monotonic()
         count, counted_at = self._counts.get(step, (0, now))
         if count and now < counted_at + INTERVAL_SECONDS:

@@ -29,7 +29,7 @@ class Steps:
         callers: By step, a hash of the objects to which its first tool was bound.
         started: The steps whose function this holder has called, unless that has refused.
         call_ticks: By step, when a tool last called it.
-        latest_call_tick: When the work last reached a tool or an effect.
+        acted_tick: When the work last reached a tool or an effect that is not repeatable.
         positions: What the steps have taken in LangGraph's tasks.
         turns: The steps of its turn on each LangGraph thread, with the latest last.
         recording: The model's replies, and the failures that they answer. Call `load` first.
@@ -46,7 +46,7 @@ class Steps:
         self.callers: dict[str, int] = {}
         self.started: set[str] = set()
         self.call_ticks: dict[str, int] = {}
-        self.latest_call_tick = 0
+        self.acted_tick = 0
         self.positions = graph_tasks.Positions()
         self.turns: dict[str, TurnSteps] = {}
         self.recording = Recording(epoch)

@@ -148,7 +148,8 @@ class SharedToolTest(EffectTestCase):
         with patch.multiple("leasekit.effects.repeats", INTERVAL_SECONDS=0, MAX_IDLE_COUNT=4):
             with self.assertLogs("leasekit", "WARNING"):  # a released program continues
                 run_job(lambda held: poll(held.tool(once_per=[])(read_status)))
-            run_job(lambda held: poll(partial(self.assertRaises, OSError, failing)))
+            with self.assertNoLogs("leasekit", "WARNING"):
+                run_job(lambda held: poll(partial(self.assertRaises, OSError, failing)))
             add("batch")
             self.work(resume_batch)
             self.assertEqual(result("batch"), "resumed")

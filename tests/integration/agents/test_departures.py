@@ -68,6 +68,10 @@ class DepartureTest(RecordingTestCase):
             self.run_job(handler)
         self.assertIn("session", logs.output[0])
 
+        self.attempt(lambda held: self.ask("other question"), name="loop")
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_job(lambda held: self.chat("Go on.", "a", "Go on."), name="loop")
+
     def test_time_that_each_request_reads_is_no_polling_loop(self):
         @tool(once_per=[], repeat=True)
         def now():

@@ -9,7 +9,7 @@ import httpx2
 import openai
 
 from leasekit import NotPerformed
-from leasekit.agents import tool
+from leasekit.agents import async_http_client, tool
 from leasekit.events.logger import warn_once
 from tests.integration.agents.applications import ApplicationTestCase
 from tests.integration.agents.models import URL
@@ -17,6 +17,17 @@ from tests.integration.agents.requests import HISTORIES, RecordingTestCase
 
 HIDDEN = agents.default_tool_error_function(None, ValueError())
 TOO_LONG = {"code": "context_length_exceeded"}
+
+
+@tool(once_per=[])
+def search():
+    raise NotPerformed
+
+
+def refuse():
+    with suppress(NotPerformed):
+        search()
+    return HIDDEN
 
 
 class SubAgentTest(ApplicationTestCase):
@@ -49,6 +60,7 @@ class FailedRequestTest(RecordingTestCase):
     def send(self, text, *outputs, model="fake", failure=None):
         """Make a request of an agent that has called a tool for each output."""
         call, report = HISTORIES["responses"]
+        call = {**call, "arguments": '{"input": "task"}'}
         items = [{"role": "user", "content": text}]
         for output in outputs:
             items += call, {**report, "output": output}
@@ -91,38 +103,52 @@ class FailedRequestTest(RecordingTestCase):
             self.run_job(handler)
 
     def test_any_other_hidden_exception_logs_a_warning_unless_a_wrapped_tool_has_raised_it(self):
-        @tool(once_per=[])
-        def search():
-            raise NotPerformed
-
-        def refuse():
-            self.assertRaises(NotPerformed, search)
-            return HIDDEN
-
         with self.assertNoLogs("leasekit", "WARNING"):
             self.run_job(lambda _: self.delegate(refuse), name="wrapped")
         self.assert_delegates(lambda: HIDDEN, 200, "failure_error_function")
 
-    def test_failure_of_an_earlier_item_is_not_that_of_a_tool(self):
-        with self.assertLogs("leasekit", "WARNING"):
-            status = self.run_job(lambda _: self.fail_task() and self.delegate(lambda: HIDDEN))
-        self.assertEqual(status, 200)
+    def test_parent_goes_on_after_a_refusal_or_the_failure_of_another_item(self):
+        def fail_other_item():
+            self.send("other item", failure=httpx2.Response(503))
+            return HIDDEN
 
-    def test_failure_that_a_parallel_agent_can_retry_is_not_that_of_a_tool(self):
-        async def back_off():
+        self.assert_delegates(fail_other_item, 200, "no reply", "other item")
+        self.assert_delegates(lambda: self.fail_task() and refuse(), 200, "no reply", "refusal")
+
+    def test_parent_that_gets_a_sub_agents_failure_does_not_start_again(self):
+        def sub_agent():
+            self.pay("first")
+            return self.fail_task()
+
+        with self.assertLogs("leasekit", "WARNING"), self.assertRaisesRegex(RuntimeError, "again"):
+            self.run_job(lambda _: [self.delegate(sub_agent), self.send("question")])
+
+    def test_cancelled_request_logs_nothing_but_its_agent_does_not_start_again(self):
+        async def cancel():
+            async def serve(request):
+                raise asyncio.CancelledError
+
+            client = async_http_client(transport=httpx2.MockTransport(serve))
+            items = [{"role": "user", "content": "task"}, *HISTORIES["responses"]]
+            with suppress(asyncio.CancelledError):
+                await client.post(f"{URL}/responses", json={"model": "fake", "input": items})
+
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_job(lambda _: asyncio.run(cancel()), name="ends")
+        with self.assertRaisesRegex(RuntimeError, "again"):
+            self.run_job(lambda _: [asyncio.run(cancel()), self.send("task")])
+
+    def test_reply_after_a_call_makes_up_only_for_the_failure_of_the_same_request(self):
+        def ask_again(model):
+            self.pay("before")
             self.fail_task()
-            await asyncio.Event().wait()
+            self.pay("in between")
+            self.send("task", model=model)
 
-        async def converse():
-            self.send("question")
-            parallel = asyncio.create_task(back_off())
-            await asyncio.sleep(0)
-            status = self.send("question", HIDDEN).status_code
-            parallel.cancel()
-            return status
-
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_job(lambda _: ask_again("fake"), name="retry")
         with self.assertLogs("leasekit", "WARNING"):
-            self.assertEqual(self.run_job(lambda _: asyncio.run(converse())), 200)
+            self.run_job(lambda _: ask_again("other"), name="other run")
 
     def test_retry_or_fallback_that_has_a_reply_logs_nothing(self):
         for model in "fake", "fallback":
@@ -153,18 +179,39 @@ class FailedRequestTest(RecordingTestCase):
         with self.assertLogs("leasekit", "WARNING"), self.assertRaisesRegex(RuntimeError, "again"):
             self.run_job(lambda _: [self.fail_task("paid"), self.send("task")])
 
-    def test_retry_other_agent_and_restart_without_a_call_go_on(self):
+    def test_agent_does_not_start_again_after_a_sessions_copy_of_its_run(self):
+        def ask_twice(text):
+            self.fail_task("paid")
+            question = {"role": "user", "content": text}
+            return self.post("responses", input=[question, *HISTORIES["responses"], question])
+
+        with self.assertLogs("leasekit", "WARNING"):
+            self.run_job(lambda _: ask_twice("other task"), name="other")
+            self.assertRaisesRegex(RuntimeError, "again", self.run_job, lambda _: ask_twice("task"))
+
+    def test_first_request_is_no_restart_of_itself(self):
         def handler(held):
+            self.pay("before")
+            for _ in range(2):
+                self.post(messages=[{"role": "user", "content": "Go on."}] * 2)
+
+        self.failures.append(httpx2.Response(503))
+        self.run_job(handler)
+        self.assertEqual(len(self.requests), 2)
+
+    def test_agent_starts_again_if_it_has_only_read_or_if_its_request_was_invalid(self):
+        def restart(call, status):
             self.pay("before the agent")
             self.send("task")
-            self.fail_task("found")
-            self.send("task")
-            self.pay("afterwards")
+            call()
+            self.fail_task("found", status=status)
             self.send("other task")
+            self.send("task")
             self.send("task", "found")
 
         with self.assertNoLogs("leasekit", "WARNING"):
-            self.run_job(handler)
+            self.run_job(lambda held: restart(partial(held.effect, "r", str, repeat=True), 503))
+            self.run_job(lambda _: restart(partial(self.pay, "a"), 400), name="invalid")
 
     def test_model_that_polls_a_wrapped_tool_gets_a_warning(self):
         @tool(once_per=[], repeat=True)
@@ -172,8 +219,8 @@ class FailedRequestTest(RecordingTestCase):
             return "pending"
 
         with self.assertNoLogs("leasekit", "WARNING"):
-            self.run_job(lambda _: self.send("task", *["pending"] * 3).text, name="not wrapped")
-            self.run_job(lambda _: self.send("task", search(), "a", "b").text, name="other calls")
+            self.run_job(lambda _: self.send("task", *[search()] * 3).text, name="earlier turns")
+            self.run_job(lambda _: self.send("task", "a", search(), search()).text, name="twice")
         with self.assertLogs("leasekit", "WARNING") as logs:
             self.run_job(lambda _: self.send("task", *(search() for _ in range(3))).text)
         self.assertIn("to poll", logs.output[0])

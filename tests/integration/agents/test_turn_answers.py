@@ -265,6 +265,28 @@ class HandoverTest(TurnTestCase):
             self.loop_over_answers(lambda: delegate(next(numbers)), lambda q: ask(q).result())
         self.assertIn("only replays", logs.output[0])
 
+    def test_call_after_a_new_answer_logs_a_warning_but_one_that_precedes_it_does_not(self):
+        @tool(once_per=[], repeat=True)
+        def now():
+            return "9:00"
+
+        def confirm(state):
+            if "moved" not in self.calls:
+                now()
+            interrupt("ok?")
+            if "moved" in self.calls:
+                now()
+
+        warn_once.cache_clear()
+        self.builder = in_sequence(lambda state: {"log": [now()]}, confirm)
+        self.run_turn("a")
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.run_turn("b", Command(resume="yes"))
+        self.run_turn("c")
+        self.calls.append("moved")
+        with self.assertLogs("leasekit", "WARNING"):
+            self.run_turn("d", Command(resume="yes"))
+
     def test_retried_node_uses_its_copies_afresh(self):
         def send_and_ask(state):
             self.send("ada", "hello")
