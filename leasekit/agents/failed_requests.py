@@ -43,7 +43,7 @@ HIDDEN_WARNING: Final = (
 class _Failed(NamedTuple):
     step: str
     refusal: Refusal
-    opening: str  # the history of its run's first request, unless it is that one
+    opening: str  # the history of its run's first request, if that run can have acted
     question: str  # as words
     tick: int
 
@@ -80,16 +80,15 @@ class FailedRequests:
         self._reply_ticks: dict[str, int] = {}  # by the history of each request
         self._has_warned = False
 
-    def note_failure(self, step: str, request: ParsedRequest, refusal: Refusal) -> None:
+    def note_failure(
+        self, step: str, request: ParsedRequest, refusal: Refusal, acted_tick: int
+    ) -> None:
         """Note that a request has failed."""
-        opening = request.find_opening()
-        self._by_subject[request.subject] = _Failed(
-            step,
-            refusal,
-            "" if opening == request.history else opening,
-            to_words(request.question),
-            next(ticks),
-        )
+        opening, question = request.find_opening(), to_words(request.question)
+        # A run that has continued from a checkpoint has begun before this attempt.
+        has_acted = opening != request.history and acted_tick > self._reply_ticks.get(opening, -1)
+        failed = _Failed(step, refusal, opening if has_acted else "", question, next(ticks))
+        self._by_subject[request.subject] = failed
 
     def note_reply(self, step: str, request: ParsedRequest, acted_tick: int) -> None:
         """Note that a request has a reply. One of another run does not make up for a failure."""
@@ -98,12 +97,10 @@ class FailedRequests:
         if failed and (failed.step == step or acted_tick < failed.tick):
             self._by_subject.pop(request.subject, None)
 
-    def check_is_no_restart(self, request: ParsedRequest, acted_tick: int) -> None:
+    def check_is_no_restart(self, request: ParsedRequest) -> None:
         """Raise RuntimeError if a request begins a failed run again, and that run has acted."""
         for failed in self._by_subject.copy().values():
-            # A run that has continued from a checkpoint has begun before this attempt.
-            has_acted = acted_tick > self._reply_ticks.get(failed.opening, -1)
-            if failed.is_restarted_by(request) and has_acted and not failed.is_invalid():
+            if failed.is_restarted_by(request) and not failed.is_invalid():
                 raise RuntimeError(RESTARTED % failed.describe())
 
     def find_hidden(self, request: ParsedRequest, reactions: Sequence[Reaction]) -> Refusal | None:

@@ -125,7 +125,7 @@ class ModelCall(StepCall):
     def _check_before_sending(self) -> Refusal | None:
         """Return a sub-agent's failure if this request must have it too, or raise RuntimeError."""
         request, steps = self.request, self._steps
-        self._failed.check_is_no_restart(request, steps.acted_tick)
+        self._failed.check_is_no_restart(request)
         if failure := self._failed.find_hidden(request, self._tool_reactions):
             return failure
         self._failed.warn_of_reports(request, self._tool_reactions)
@@ -246,7 +246,7 @@ class ModelCall(StepCall):
         failure = Failure(refusal, self.step, self._place, request.question, is_replay=is_replay)
         failure = failure._replace(subject=request.subject, model=request.model)
         self._recording.note_failure(self.step, failure)
-        self._failed.note_failure(self.step, request, refusal)
+        self._failed.note_failure(self.step, request, refusal, self._steps.acted_tick)
 
     def release(self) -> None:
         """Let a retry have the step, unless it has delivered a reply."""

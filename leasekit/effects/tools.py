@@ -183,7 +183,7 @@ class _Tool:
         self._gate = gate
         self._definition = definition
         self._options, self._name = definition.options, definition.name
-        # Its checks do not apply to `Held.tool`, which programs for 0.21.0 use.
+        # Their checks do not apply to `Held.tool`, which programs for 0.21.0 use.
         self._is_shared = is_shared
         self._acts_once = is_shared and not self._options.repeat
         self._latest_step = ""

@@ -195,7 +195,7 @@ class FailedRequestTest(RecordingTestCase):
             for _ in range(2):
                 self.post(messages=[{"role": "user", "content": "Go on."}] * 2)
 
-        self.failures.append(httpx2.Response(503))
+        self.failures.append(httpx2.Response(503, json={"id": None}))
         self.run_job(handler)
         self.assertEqual(len(self.requests), 2)
 
@@ -205,7 +205,7 @@ class FailedRequestTest(RecordingTestCase):
             self.send("task")
             call()
             self.fail_task("found", status=status)
-            self.send("other task")
+            self.pay("afterwards")
             self.send("task")
             self.send("task", "found")
 
