@@ -115,6 +115,21 @@ class FailedRequestTest(RecordingTestCase):
         self.assert_delegates(fail_other_item, 200, "no reply", "other item")
         self.assert_delegates(lambda: self.fail_task() and refuse(), 200, "no reply", "refusal")
 
+    def test_call_without_arguments_is_not_that_of_a_failed_sub_agent(self):
+        with self.assertLogs("leasekit", "WARNING"):
+            self.run_job(lambda _: self.report(self.fail_task(), "responses"))
+
+    def test_parent_stops_if_a_repeatable_tool_has_raised_the_providers_error(self):
+        @tool(once_per=[], repeat=True)
+        def delegate():
+            raise OSError(self.fail_task())
+
+        def sub_agent():
+            self.assertRaises(OSError, delegate)
+            return HIDDEN
+
+        self.assert_delegates(sub_agent, 502, "no reply")
+
     def test_parent_that_gets_a_sub_agents_failure_does_not_start_again(self):
         def sub_agent():
             self.pay("first")
