@@ -43,6 +43,7 @@ HIDDEN_WARNING: Final = (
 class _Failed(NamedTuple):
     step: str
     refusal: Refusal
+    history: str
     opening: str  # the history of its run's first request, if that run can have acted
     question: str  # as words
     tick: int
@@ -57,7 +58,10 @@ class _Failed(NamedTuple):
     def is_restarted_by(self, request: ParsedRequest) -> bool:
         """Return whether a request begins its run again, perhaps after a session's copy of it."""
         asks_again = request.repeated_topics and to_words(request.question) == self.question
-        return bool(self.opening and (asks_again or request.history == self.opening))
+        is_retry = request.history == self.history
+        return bool(
+            self.opening and not is_retry and (asks_again or request.history == self.opening)
+        )
 
     def belongs_to(self, output: Output) -> bool:
         """Return whether its question has all the arguments of a tool's call."""
@@ -87,8 +91,9 @@ class FailedRequests:
         opening, question = request.find_opening(), to_words(request.question)
         # A run that has continued from a checkpoint has begun before this attempt.
         has_acted = opening != request.history and acted_tick > self._reply_ticks.get(opening, -1)
-        failed = _Failed(step, refusal, opening if has_acted else "", question, next(ticks))
-        self._by_subject[request.subject] = failed
+        self._by_subject[request.subject] = _Failed(
+            step, refusal, request.history, opening if has_acted else "", question, next(ticks)
+        )
 
     def note_reply(self, step: str, request: ParsedRequest, acted_tick: int) -> None:
         """Note that a request has a reply. One of another run does not make up for a failure."""

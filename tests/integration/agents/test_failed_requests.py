@@ -204,15 +204,15 @@ class FailedRequestTest(RecordingTestCase):
             self.run_job(lambda _: ask_twice("other task"), name="other")
             self.assertRaisesRegex(RuntimeError, "again", self.run_job, lambda _: ask_twice("task"))
 
-    def test_first_request_is_no_restart_of_itself(self):
-        def handler(held):
-            self.pay("before")
-            for _ in range(2):
-                self.post(messages=[{"role": "user", "content": "Go on."}] * 2)
+    def test_retry_of_a_first_request_is_no_restart(self):
+        def ask(*histories):
+            self.failures.append(httpx2.Response(503, json={"id": None}))
+            return [self.post(messages=each) for each in histories][-1]
 
-        self.failures.append(httpx2.Response(503, json={"id": None}))
-        self.run_job(handler)
-        self.assertEqual(len(self.requests), 2)
+        question = {"role": "user", "content": "Go on."}
+        with_reminder = [question, question, {"role": "system", "content": "Be brief."}]
+        self.assertTrue(self.run_job(lambda _: ask(with_reminder, with_reminder)))
+        self.assertTrue(self.run_job(lambda _: ask([question], [question] * 2), name="session"))
 
     def test_agent_starts_again_if_it_has_only_read_or_if_its_request_was_invalid(self):
         def restart(call, status):
