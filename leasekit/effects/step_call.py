@@ -75,7 +75,8 @@ class StepCall(ActiveCall):
         """Use an earlier turn's step if this call repeats it, and let the next turn do the same."""
         if not (turns := self._steps.turns):
             return
-        task = graph_runs.locate_task(self._gate, function)
+        place = self.locate(function)
+        task = place.task
         running = (each for each in reversed(turns.copy().values()) if each.is_running)
         if (turn := turns.get(task.thread) or next(running, None)) is None:
             return
@@ -87,7 +88,7 @@ class StepCall(ActiveCall):
             raise CancelledError("its turn has ended, so the job that resumes it makes this call")
         is_saved = graph_runs.watch_task(self._gate, function) if task.thread in turns else None
         self.step = turn.choose_step(self.step, self._mark, is_saved)
-        turn.check_use(self.step, self.locate(function), may_repeat=self.may_repeat)
+        turn.check_use(self.step, place, may_repeat=self.may_repeat)
 
     # ---- The methods of `Driver`
 

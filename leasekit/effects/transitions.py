@@ -273,8 +273,9 @@ def _bind(effect: Effect | None, call: Call) -> Binding | None:
         bound = Binding({}, positions=earlier.positions, request=call.request)
     else:
         return None
-    bound = bound._replace(tick=call.tick, identity=call.identity, place=call.place)
-    bound = bound._replace(retry_epoch=earlier.retry_epoch)
+    bound = bound._replace(
+        tick=call.tick, identity=call.identity, place=call.place, retry_epoch=earlier.retry_epoch
+    )
     return bound._replace(marks=[call.mark]) if call.mark else bound
 
 
