@@ -38,6 +38,10 @@ TOO_LARGE_WARNING: Final = (
     "a model's reply to %r is not recorded, because it exceeds 1 MiB even when it is compressed; "
     "a later attempt will ask again, and can take another path"
 )
+EMPTY_WARNING: Final = (
+    "a model's reply to %r has neither text nor a call; a framework can take it for the agent's "
+    "answer, so the job can be done without the rest of that work"
+)
 COPIED_OUTPUT: Final = (
     "a message has a copy of a tool's output that has changed since an earlier attempt, which has "
     "acted on its replies; wrap that tool with repeat=True instead of listing it in ignore_outputs"
@@ -209,6 +213,8 @@ class ModelCall(StepCall):
         """Commit a complete, successful reply."""
         if _is_after_work(self._gate, self):
             return
+        if reply.is_empty():
+            get_logger().warning(EMPTY_WARNING, self.name)
         result = values.to_result(reply.pack())
         self._recording.tool_names.update(tool_names)
         if result.error is not None:

@@ -22,6 +22,13 @@ MAY_END: Final = re.compile(
     rb"|response\.(?:completed|incomplete|failed)"
 )
 
+# Text, a call, or what stands for them. The Responses API also echoes the request's tools.
+CONTENT: Final = re.compile(
+    rb'"(?:content|text|delta|refusal|arguments)"\s*:\s*"[^"]|"tool_calls"\s*:\s*\[\s*\{'
+    rb'|"type"\s*:\s*"(?:\w+_call|\w*tool_use|mcp_approval_request|compaction)"'
+    rb'|"background"\s*:\s*true'
+)
+
 
 class Reply(NamedTuple):
     """All that is stored of a response."""
@@ -33,6 +40,10 @@ class Reply(NamedTuple):
         """Return the first ID in it, which is its own."""
         match = FIRST_ID.search(self.body)
         return match[1].decode(errors="replace") if match else ""
+
+    def is_empty(self) -> bool:
+        """Return whether it has neither text nor a call."""
+        return not CONTENT.search(self.body)
 
     def pack(self) -> list[str]:
         """Return the reply as JSON."""

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import suppress
 from functools import partial
+from itertools import product
 
 import agents
 import httpx2
@@ -13,6 +14,7 @@ from leasekit.agents import async_http_client, tool
 from leasekit.events.logger import warn_once
 from tests.integration.agents.applications import ApplicationTestCase
 from tests.integration.agents.models import URL
+from tests.integration.agents.protocols import new_id
 from tests.integration.agents.requests import HISTORIES, RecordingTestCase
 
 HIDDEN = agents.default_tool_error_function(None, ValueError())
@@ -227,6 +229,21 @@ class FailedRequestTest(RecordingTestCase):
         with self.assertNoLogs("leasekit", "WARNING"):
             self.run_job(lambda held: restart(partial(held.effect, "r", str, repeat=True), 503))
             self.run_job(lambda _: restart(partial(self.pay, "a"), 400), name="invalid")
+
+    def test_reply_without_text_or_a_call_logs_a_warning(self):
+        def ask(path, stream, text, calls=()):
+            self.answer = lambda request: (text, calls)
+            body = {"model": "fake", "input": "task", "stream": stream}
+            post = partial(self.client().post, f"{URL}/{path}", json=body)
+            self.run_job(lambda _: post().status_code, name=new_id())
+
+        for path, stream in product(HISTORIES, [False, True]):
+            with self.subTest(path=path, stream=stream):
+                with self.assertNoLogs("leasekit", "WARNING"):
+                    ask(path, stream, "sunny")
+                    ask(path, stream, None, [("search", {})])
+                with self.assertLogs("leasekit", "WARNING"):
+                    ask(path, stream, "")
 
     def test_model_that_polls_a_wrapped_tool_gets_a_warning(self):
         @tool(once_per=[], repeat=True)
