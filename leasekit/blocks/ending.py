@@ -20,8 +20,8 @@ def describe_failure(
 ) -> tuple[EndingKind, str]:
     """Return the kind and the detail of the event for a hold that raised `error`.
 
-    `stop_reason` is why `held.lost` was set. It takes precedence, because work that is told to stop
-    can fail in any way.
+    `stop_reason` is why `held.lost` was set, if the work has started. It takes precedence, because
+    work that is told to stop can fail in any way.
     """
     if isinstance(stop_reason, TimeoutError):
         return "timed_out", str(stop_reason)

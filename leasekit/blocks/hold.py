@@ -273,7 +273,7 @@ class HoldContextManager:
             return client.new_event("succeeded", self._user_code.describe_success())
         kind, detail = describe_failure(
             error,
-            self._cancellation.reason,
+            self._cancellation.reason if self._has_started else None,
             describe_error=self.describe_error,
             has_started=self._has_started,
             has_output=self.output is not None,

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 import unittest
 from contextlib import suppress
 from datetime import datetime
@@ -96,6 +97,21 @@ class HoldHistoryTest(HistoryTestCase):
             self.assertRaises(RuntimeError, run_empty_block, manager)
         self.assertEqual(self.kinds("a")[2:], ["started", "skipped", "started", "failed"])
         self.assertNotIn("published", self.last_detail())
+
+    @slow
+    def test_hold_that_is_cancelled_while_it_waits_for_its_output_is_skipped(self):
+        def cancel_and_wait(seconds):
+            if not manager._cancellation.lost.is_set():
+                cancel("a")
+                self.assertTrue(manager._cancellation.lost.wait(TIMEOUT_SECONDS))
+            time.sleep(seconds)
+
+        manager = hold("a", output=self.file, ttl=0.5, wait=1)
+        manager.sleep = cancel_and_wait
+        with hold("b", output=self.file) as held:
+            self.assertRaises(Taken, run_empty_block, manager)
+            write_output(held, "other")
+        self.assertEqual(self.kinds("a"), ["started", "cancelled", "skipped"])
 
     def test_timeout_takes_precedence_over_the_exception_that_it_causes(self):
         with self.assertRaises(OSError), hold("a", limit=0.01) as held:
