@@ -34,8 +34,6 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 from leasekit.backends.handle import Database
-from leasekit.blocks.held import Held
-from leasekit.blocks.hold import hold
 from leasekit.errors import (
     Cancelled,
     Changed,
@@ -61,6 +59,8 @@ from leasekit.errors import (
     TransactionConflict,
     Unfit,
 )
+from leasekit.holds.held import Held
+from leasekit.holds.hold import hold
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:

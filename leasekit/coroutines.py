@@ -36,14 +36,14 @@ from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.pool import PooledBackend
 from leasekit.backends.retry import RetryPolicy
 from leasekit.backends.urls import locate_pooled
-from leasekit.blocks.held import Held, enter_work, leave_work
-from leasekit.blocks.hold import hold as blocking_hold
+from leasekit.effects.calls import has_work_context
+from leasekit.effects.protected_task import wait_despite_cancellation
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
+from leasekit.holds.held import Held, enter_work, leave_work
+from leasekit.holds.hold import hold as blocking_hold
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.lease.calls import has_work_context
-from leasekit.lease.protected_task import wait_despite_cancellation
-from leasekit.lease.write_gate import WriteGate
 from leasekit.queue import api
 from leasekit.queue.results import ResultPoller
 from leasekit.worker.async_executor import AsyncExecutor

@@ -18,9 +18,9 @@ from functools import partial
 from typing import Any, TypeVar, overload
 
 from leasekit.agents.clients import new_client
-from leasekit.blocks.held import Held, enclosing_work, gate_of
 from leasekit.effects import tools
 from leasekit.events.logger import get_logger
+from leasekit.holds.held import Held, enclosing_work, gate_of
 
 __all__ = ["async_http_client", "current", "http_client", "tool"]
 

@@ -16,10 +16,10 @@ from typing import Any, Final
 from leasekit.agents import replies, requests
 from leasekit.agents.exchange import Exchange, read_response
 from leasekit.agents.model_call import ModelCall, find_gate
+from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects.encoding import digest
 from leasekit.effects.steps import steps_of
 from leasekit.events.logger import warn_once
-from leasekit.lease.synchronous import run_synchronously
 
 LIBRARIES: Final = "httpx2", "httpx"
 SDKS: Final = "openai", "anthropic"

@@ -15,9 +15,9 @@ from leasekit.agents.reactions import Reaction, is_error, to_words
 from leasekit.agents.replies import load_object
 from leasekit.agents.requests import Output, ParsedRequest, text_of
 from leasekit.effects.binding import Refusal
+from leasekit.effects.calls import ticks
+from leasekit.effects.write_gate import WriteGate
 from leasekit.events.logger import get_logger, warn_once
-from leasekit.lease.calls import ticks
-from leasekit.lease.write_gate import WriteGate
 
 # The Agents SDK reports any exception in this way, although the user has not asked it to.
 HIDDEN_ERROR: Final = "An error occurred while running the tool"

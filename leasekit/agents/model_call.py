@@ -16,21 +16,21 @@ from leasekit.agents import replies, requests
 from leasekit.agents.failed_requests import failed_requests_of
 from leasekit.agents.reactions import Reaction, find_reaction, to_words
 from leasekit.agents.replies import Reply
-from leasekit.blocks.held import enclosing_work, gate_of
 from leasekit.effects import graph_runs, protocol, store
 from leasekit.effects.binding import Binding, BoundStep, Digests, ModelRequest, Refusal
 from leasekit.effects.call_site import CallSite
+from leasekit.effects.calls import ActiveCall, Phase, ticks
 from leasekit.effects.departures import departure_error
 from leasekit.effects.encoding import digest
 from leasekit.effects.recording import Failure, Slot
 from leasekit.effects.repeats import POLLING, WARNING_COUNT
 from leasekit.effects.starts import INTERRUPT
 from leasekit.effects.step_call import StepCall
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
 from leasekit.events.logger import get_logger, warn_once
+from leasekit.holds.held import enclosing_work, gate_of
 from leasekit.jobs import values
-from leasekit.lease.calls import ActiveCall, Phase, ticks
-from leasekit.lease.write_gate import WriteGate
 from leasekit.text import storable_text
 
 SOURCE: Final = "a model's call"

@@ -33,8 +33,8 @@ from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.kept_connection import KeptConnection
 from leasekit.backends.retry import is_transient
 from leasekit.backends.spool import RowSpool
-from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.backends.urls import locate
+from leasekit.concurrency.threads import start_with_signals_blocked
 
 MAX_THREADS: Final = 4
 

@@ -9,9 +9,9 @@ try starts no later than that deadline, and runs to its end.
 
     Caller                                  Deadline                        Module
     a queue worker                          MAX_OUTAGE_SECONDS per outage   worker.outage
-    `hold`, to acquire its leases           `wait`                          blocks.hold
-    `hold(once=True)`, to read the job      BUSY_TIMEOUT_SECONDS            blocks.hold
-    `hold`, on leaving                      `ttl` per step                  blocks.hold
+    `hold`, to acquire its leases           `wait`                          holds.hold
+    `hold(once=True)`, to read the job      BUSY_TIMEOUT_SECONDS            holds.hold
+    `hold`, on leaving                      `ttl` per step                  holds.hold
     `leases run`, after the command         MAX_OUTAGE_SECONDS per step     cli.commands.run
     `leases effect`, once it is stopped     KILL_GRACE_SECONDS              cli.commands.effect
     renewal                                 `ttl`, once the lease expired   lease.renewal

@@ -44,7 +44,7 @@ def locate(db: DatabaseArgument = None) -> Backend:
     if not address:
         raise ValueError("db must not be empty")
     if re.match(POSTGRES_URL, address):
-        from leasekit.backends.server import PostgresBackend  # needs a driver
+        from leasekit.backends.postgres import PostgresBackend  # needs a driver
 
         return PostgresBackend(address)
     # No message quotes the value: in a malformed one, a password could be anywhere.

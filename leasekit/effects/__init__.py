@@ -5,6 +5,11 @@ store         the transactions that apply them
 protocol      the order of those transactions and the call
 functions     `Held.effect`, for Python functions; `leasekit.cli.commands.effect` serves commands
 step_call     connects the call of any step to its holder
+write_gate    admits a call or a fenced transaction only while its work is running
+calls         the phase of that work, and the calls that it has in flight
+call_wait     waits for those calls when the work ends
+protected_task  lets a call finish although its caller is cancelled
+backlog       keeps results until an outage has ended
 steps         what a holder remembers between its effects
 tools         `Held.tool`: the wrapper that a framework sees
 async_proxy   lets that wrapper see a call before it is awaited

@@ -15,12 +15,12 @@ from typing import Any
 
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, protocol, store
+from leasekit.effects.calls import ORIGIN_ATTRIBUTE, Phase, enclosing_calls
 from leasekit.effects.transitions import Call, Caller
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import GiveUp
 from leasekit.events.exceptions import walk_exceptions
 from leasekit.jobs.operations import read_scope
-from leasekit.lease.calls import ORIGIN_ATTRIBUTE, Phase, enclosing_calls
-from leasekit.lease.write_gate import WriteGate
 
 FindStep = Callable[[], str | None]  # returns None if the call is no longer needed
 

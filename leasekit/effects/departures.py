@@ -24,9 +24,9 @@ from leasekit.effects.graph_runs import Task, are_parallel
 from leasekit.effects.handover import strip_prefix
 from leasekit.effects.recording import OUTERMOST_PLACE, Place, Recording
 from leasekit.effects.transitions import Call
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import CONFLICT_PREFIX, GiveUp, Retry
 from leasekit.events.logger import get_logger
-from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 SKIPPED_WARNING: Final = (

@@ -11,7 +11,7 @@ from traceback import walk_tb
 from types import FunctionType, MethodType
 from typing import Final
 
-from leasekit.lease.callables import list_bound_values
+from leasekit.callables import list_bound_values
 
 SUSPENSIONS: Final = "GraphInterrupt", "NodeInterrupt", "ApprovalRequired", "CallDeferred"
 

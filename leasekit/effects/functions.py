@@ -9,6 +9,8 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from leasekit.backends.base import Session
+from leasekit.callables import check_function
+from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects import frameworks, graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
 from leasekit.effects.call_site import (
@@ -17,20 +19,18 @@ from leasekit.effects.call_site import (
     owe_provisionally,
     unawaited_error,
 )
+from leasekit.effects.calls import POLL_SECONDS, Phase, enclosing_calls, ticks
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.step_call import StepCall
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Effect
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.events.logger import warn_once
 from leasekit.jobs import values
 from leasekit.jobs.outcomes import JobResult
-from leasekit.lease.callables import check_function
-from leasekit.lease.calls import POLL_SECONDS, Phase, enclosing_calls, ticks
-from leasekit.lease.synchronous import run_synchronously
-from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 UserFunction = Callable[[str], object]

@@ -10,10 +10,10 @@ from functools import lru_cache, partial
 from types import FunctionType
 from typing import Any, Final, NamedTuple, cast
 
+from leasekit.callables import list_closure_values
 from leasekit.effects.encoding import digest
+from leasekit.effects.write_gate import WriteGate
 from leasekit.events.logger import warn_once
-from leasekit.lease.callables import list_closure_values
-from leasekit.lease.write_gate import WriteGate
 
 RESUMING_KEY: Final = "__pregel_resuming"
 SCRATCHPAD_KEY: Final = "__pregel_scratchpad"

@@ -25,15 +25,15 @@ from functools import partial
 from typing import Any, Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
+from leasekit.backends.shared_session import SharedSession
 from leasekit.effects import protocol, store
 from leasekit.effects.binding import UNKNOWN_POSITION, Arguments, Binding
+from leasekit.effects.calls import ActiveCall, enclosing_calls, has_work_context
 from leasekit.effects.encoding import digest
 from leasekit.effects.graph_runs import SCRATCHPAD_KEY, list_configs
 from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
 from leasekit.events.logger import warn_once
-from leasekit.lease.calls import ActiveCall, enclosing_calls, has_work_context
-from leasekit.lease.shared_session import SharedSession
 
 INTERRUPTS: Final = "interrupt_counter"
 COUNTERS: Final = INTERRUPTS, "subgraph_counter", "call_counter"

@@ -17,6 +17,7 @@ from typing import Any, Final
 from leasekit.backends.base import Session
 from leasekit.effects import store, transitions
 from leasekit.effects.binding import INHERITED_EPOCH, UNKNOWN_BINDING
+from leasekit.effects.calls import has_work_context
 from leasekit.effects.encoding import digest
 from leasekit.effects.graph_runs import Task
 from leasekit.effects.recording import Place
@@ -24,7 +25,6 @@ from leasekit.effects.swap import to_parameters
 from leasekit.effects.transitions import Caller
 from leasekit.errors import GiveUp
 from leasekit.events.logger import warn_once
-from leasekit.lease.calls import has_work_context
 
 PREFIX: Final = "earlier turn "  # of a copy that has a result, so that the job can have its own
 SHORT_DIGEST_LENGTH: Final = 8

@@ -6,8 +6,8 @@ import time
 from typing import Final
 
 from leasekit.effects.binding import ModelRequest
+from leasekit.effects.calls import POLL_SECONDS
 from leasekit.effects.protocol import Driver
-from leasekit.lease.calls import POLL_SECONDS
 
 MAX_SECONDS: Final = 60.0  # a request that seems slower can have been paused
 

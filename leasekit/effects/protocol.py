@@ -15,6 +15,7 @@ from typing import Protocol, TypeVar
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, POLL_SECONDS, is_transient
 from leasekit.effects import store
+from leasekit.effects.backlog import Backlog
 from leasekit.effects.binding import Refusal
 from leasekit.effects.transitions import Call, Caller, Effect
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, ToolConflict
@@ -22,7 +23,6 @@ from leasekit.events.recorder import report_rejection
 from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
 from leasekit.jobs.outcomes import JobResult
-from leasekit.lease.backlog import Backlog
 from leases import LeaseLost
 
 _Result = TypeVar("_Result")

@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from leasekit.effects.binding import INHERITED_EPOCH, BoundStep, Digests, Refusal
+from leasekit.effects.calls import ticks
 from leasekit.effects.encoding import digest
 from leasekit.effects.graph_runs import Task, are_parallel
 from leasekit.effects.starts import Starts
 from leasekit.events.logger import get_logger
-from leasekit.lease.calls import ticks
 
 STEP_PREFIX: Final = "model/"
 REPLAYED_FAILURE_WARNING: Final = (

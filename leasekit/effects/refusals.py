@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from leasekit.effects.binding import Digests, Refusal
+from leasekit.effects.calls import ORIGIN_ATTRIBUTE
 from leasekit.errors import GiveUp, NotPerformed, Retry
 from leasekit.jobs import values
-from leasekit.lease.calls import ORIGIN_ATTRIBUTE
 from leasekit.text import storable_text
 
 

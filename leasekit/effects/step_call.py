@@ -11,13 +11,13 @@ from typing import TypeVar
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, protocol
 from leasekit.effects.call_site import caller_of
+from leasekit.effects.calls import ActiveCall, ticks
 from leasekit.effects.encoding import digest
 from leasekit.effects.recording import Place, name_place
 from leasekit.effects.steps import steps_of
 from leasekit.effects.transitions import Call
+from leasekit.effects.write_gate import WriteGate
 from leasekit.jobs.operations import read_scope
-from leasekit.lease.calls import ActiveCall, ticks
-from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 _Result = TypeVar("_Result")

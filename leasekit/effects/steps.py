@@ -7,16 +7,16 @@ from functools import partial
 
 from leasekit.backends.base import Session
 from leasekit.effects import graph_tasks, protocol, store
+from leasekit.effects.calls import ActiveCall
 from leasekit.effects.departures import Departures
 from leasekit.effects.earlier_steps import EarlierSteps
 from leasekit.effects.handover import TurnSteps
 from leasekit.effects.pace import Pace
 from leasekit.effects.recording import Recording
 from leasekit.effects.repeats import Repeats
+from leasekit.effects.write_gate import WriteGate
 from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
-from leasekit.lease.calls import ActiveCall
-from leasekit.lease.write_gate import WriteGate
 
 
 class Steps:

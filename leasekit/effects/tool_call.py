@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from leasekit.effects import frameworks, protocol, refusals
+from leasekit.effects.calls import Phase
 from leasekit.effects.functions import FunctionCall
 from leasekit.effects.handover import strip_prefix
 from leasekit.effects.recording import Failure
@@ -12,7 +13,6 @@ from leasekit.effects.transitions import Call
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, Retry
 from leasekit.events.exceptions import walk_exceptions
 from leasekit.events.logger import warn_once
-from leasekit.lease.calls import Phase
 from leasekit.text import MAX_REASON_LENGTH
 from leases import LeaseLost
 
@@ -40,7 +40,7 @@ class ToolCall(FunctionCall):
 
     async def perform_in_task(self) -> Any:
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
-        from leasekit.lease.protected_task import ProtectedTask  # slow to import
+        from leasekit.effects.protected_task import ProtectedTask  # slow to import
 
         self.site.require(self._find_owed_step)  # the task may never run
         task = ProtectedTask(self.coroutine, self.calls)

@@ -9,20 +9,20 @@ from contextlib import suppress
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
+from leasekit.callables import list_bound_values
+from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects import arguments, encoding, frameworks, graph_runs, graph_tasks
 from leasekit.effects.async_proxy import as_coroutine_function
 from leasekit.effects.call_site import CallSite
+from leasekit.effects.calls import ActiveCall, ticks
 from leasekit.effects.functions import StepUse, UserFunction, check_options
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.tool_call import ToolCall
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import GiveUp, NotPerformed
 from leasekit.events.logger import warn_once
-from leasekit.lease.callables import list_bound_values
-from leasekit.lease.calls import ActiveCall, ticks
-from leasekit.lease.synchronous import run_synchronously
-from leasekit.lease.write_gate import WriteGate
 
 AnyFunction = Callable[..., Any]
 

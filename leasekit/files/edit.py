@@ -12,14 +12,14 @@ from typing import IO
 from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.urls import DB_VARIABLE, locate
-from leasekit.blocks.held import Held
-from leasekit.blocks.hold import HoldContextManager
+from leasekit.durations import check_times, wait_seconds
 from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
 from leasekit.files.swap import EMPTY_DIGEST, file_digest, replace_if_unchanged
+from leasekit.holds.held import Held
+from leasekit.holds.hold import HoldContextManager
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.output.durability import syncing
 from leasekit.output.permissions import copy_permissions
 from leasekit.output.publish import StagedFile, list_staging_dirs

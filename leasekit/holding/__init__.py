@@ -1,4 +1,4 @@
-"""Compatibility alias of `leasekit.blocks.hold`."""
+"""Compatibility alias of `leasekit.holds.hold`."""
 
 from leasekit.holding.hold import Done, Held, Holding, Taken, hold
 

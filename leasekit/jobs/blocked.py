@@ -10,11 +10,11 @@ from functools import partial
 from typing import Final
 
 from leasekit.backends.base import Parameters, Session
+from leasekit.backends.shared_session import SharedSession
 from leasekit.events.model import BLOCKED_DETAIL
 from leasekit.jobs import sql
+from leasekit.jobs.lock_waits import Blockage
 from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.lock_waits import Blockage
-from leasekit.lease.shared_session import SharedSession
 from leasekit.text import storable_text
 
 MAX_WAITS: Final = 100  # for a lock that may be the job's own; their delays add up to 70 minutes

@@ -15,7 +15,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from leasekit.blocks.held import Held
+from leasekit.holds.held import Held
 from leasekit.langgraph.access import FencedAccess
 from leasekit.langgraph.checkpointer import new_checkpointer
 from leasekit.langgraph.turns import Turn, TurnContextManager

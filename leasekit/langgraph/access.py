@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from leasekit.blocks.held import Held, gate_of
 from leasekit.effects.call_site import list_skippable_sites, owe_provisionally
+from leasekit.effects.calls import ActiveCall
+from leasekit.effects.protected_task import ProtectedTask
+from leasekit.holds.held import Held, gate_of
 from leasekit.langgraph.savers import KnownSaver
-from leasekit.lease.calls import ActiveCall
-from leasekit.lease.protected_task import ProtectedTask
 from leasekit.sql import protocol
 from leasekit.sql.adapters.base import Adapter
 from leases import LeaseLost

@@ -13,10 +13,10 @@ from contextlib import aclosing
 from functools import cache, wraps
 from typing import Any, Final
 
+from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.langgraph.access import FencedAccess
 from leasekit.langgraph.progress import Progress
 from leasekit.langgraph.turn_progress import TurnProgress
-from leasekit.lease.synchronous import run_synchronously
 from leasekit.sql.adapters.base import Adapter
 
 # The name of each asynchronous version starts with "a".

@@ -15,8 +15,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
-from leasekit.backends.threads import are_threads_greenlets
-from leasekit.lease.private_loop import run_on_private_loop
+from leasekit.concurrency.private_loop import run_on_private_loop
+from leasekit.concurrency.threads import are_threads_greenlets
 from leasekit.sql.adapters import adapt
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.adapters.for_aiosqlite import AiosqliteAdapter

@@ -10,10 +10,10 @@ from typing import Final
 
 from leasekit.backends.base import Session, worker_id
 from leasekit.backends.retry import DATABASE_ERRORS
-from leasekit.blocks.held import Held, gate_of
 from leasekit.effects import protocol
 from leasekit.effects.encoding import digest
 from leasekit.errors import Done, Retry, Taken
+from leasekit.holds.held import Held, gate_of
 from leasekit.jobs.operations import read_name_states
 from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient

@@ -14,10 +14,10 @@ from leasekit.effects.call_site import caller_of
 from leasekit.effects.handover import StoredStep, TurnSteps
 from leasekit.effects.protocol import Driver, run_with_retries
 from leasekit.effects.steps import steps_of
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import GiveUp
 from leasekit.langgraph import runs
 from leasekit.langgraph.runs import WITHOUT_ID, Run
-from leasekit.lease.write_gate import WriteGate
 from leasekit.sql.state import state_of
 
 

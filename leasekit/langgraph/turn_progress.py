@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from leasekit.backends.base import Parameters
 from leasekit.effects import protocol
+from leasekit.effects.calls import POLL_SECONDS
 from leasekit.effects.step_call import StepCall
 from leasekit.errors import GiveUp
 from leasekit.events.logger import get_logger
@@ -20,7 +21,6 @@ from leasekit.langgraph.thread_lease import ThreadLease
 from leasekit.langgraph.turn_handover import Stop, TurnHandover
 from leasekit.langgraph.turn_table import State, TurnRow
 from leasekit.langgraph.turn_writes import TURN_KEY, PreparedWrite, TurnWrites
-from leasekit.lease.calls import POLL_SECONDS
 from leasekit.sql.adapters.base import Adapter
 
 TOKENS_WARNING: Final = (

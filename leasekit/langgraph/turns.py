@@ -14,11 +14,13 @@ from types import TracebackType
 from typing import Any, Final, Protocol
 
 from leasekit.backends.base import FILE_SCHEME, Session, clock
-from leasekit.blocks.held import Held, gate_of
+from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects import protocol, store
 from leasekit.effects.binding import INHERITED_EPOCH
+from leasekit.effects.protected_task import ProtectedTask, wait_despite_cancellation
 from leasekit.effects.step_call import StepCall
 from leasekit.errors import GiveUp, Retry
+from leasekit.holds.held import Held, gate_of
 from leasekit.jobs import sql
 from leasekit.jobs.operations import OperationScope, read_name_states, read_scope
 from leasekit.langgraph import runs, turn_table
@@ -29,8 +31,6 @@ from leasekit.langgraph.thread_lease import ThreadLease
 from leasekit.langgraph.turn_progress import TurnProgress
 from leasekit.langgraph.turn_table import TurnRow
 from leasekit.langgraph.turn_writes import TURN_KEY
-from leasekit.lease.protected_task import ProtectedTask, wait_despite_cancellation
-from leasekit.lease.synchronous import run_synchronously
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.state import state_of

@@ -22,12 +22,12 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from leasekit.backends.base import Backend, clock
+from leasekit.backends.lazy_session import LazySession
+from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.backends.suspension import prevent_suspension
-from leasekit.backends.threads import start_with_signals_blocked
+from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.lazy_session import LazySession
-from leasekit.lease.outage import OutageView
 from leases import LARGEST, Lease, LeaseLost
 
 # Durations, as fractions of the TTL.

@@ -30,10 +30,10 @@ from __future__ import annotations
 from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
-from leasekit.blocks.held import Held
+from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.holds.held import Held
 from leasekit.jobs.new_jobs import check_new_jobs
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.lease.synchronous import run_synchronously
 from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 from leasekit.sql.statements import DDL, TABLES

@@ -19,7 +19,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
-from leasekit.blocks.held import Held
+from leasekit.holds.held import Held
 from leasekit.jobs.new_jobs import check_new_jobs
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.sql import adding, protocol, pruning

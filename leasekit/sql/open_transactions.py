@@ -8,9 +8,9 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from leasekit.lease.lock_waits import fenced_files
-from leasekit.lease.synchronous import run_synchronously
-from leasekit.lease.write_gate import WriteGate
+from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.effects.write_gate import WriteGate
+from leasekit.jobs.lock_waits import fenced_files
 from leasekit.sql.adapters.base import Adapter, TransactionWatch
 
 

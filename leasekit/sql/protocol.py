@@ -20,12 +20,12 @@ from typing import Final, TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.sqlite import connect
-from leasekit.blocks.held import Held, gate_of
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import Superseded
+from leasekit.holds.held import Held, gate_of
+from leasekit.jobs.lock_waits import is_locked_file
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
-from leasekit.lease.lock_waits import is_locked_file
-from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import durability, statements, waiting
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.one_database import confirm_in_transaction, lock_fence

@@ -26,10 +26,10 @@ from typing import Any
 from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate
-from leasekit.blocks.held import Held
+from leasekit.callables import check_function
 from leasekit.errors import GiveUp, JobConflict, Retry
+from leasekit.holds.held import Held
 from leasekit.jobs.store import JobStore
-from leasekit.lease.callables import check_function
 from leasekit.queue.api import add
 from leasekit.queue.results import result
 from leasekit.queue.status import status

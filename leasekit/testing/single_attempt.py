@@ -13,9 +13,9 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
 from leasekit.backends.handle import DatabaseArgument
-from leasekit.blocks.held import Held
 from leasekit.events.logger import get_logger
 from leasekit.events.model import NewEvent
+from leasekit.holds.held import Held
 from leasekit.jobs import sql
 from leasekit.jobs.claims import Claim
 from leasekit.jobs.events import claim_event

@@ -17,7 +17,7 @@ from types import FrameType
 from typing import Any, Final, Literal, NamedTuple, cast
 
 import leases
-from leasekit.blocks.held import Held
+from leasekit.holds.held import Held
 from leasekit.worker.dispatch import AsyncHandler, Handler
 
 MAX_VISITS: Final = 3  # to each line; enough to get from one pass of a loop into the next

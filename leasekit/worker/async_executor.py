@@ -10,8 +10,8 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 
-from leasekit.backends.threads import start_with_signals_blocked
-from leasekit.blocks.held import Held, gate_of
+from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.holds.held import Held, gate_of
 from leasekit.worker import exits, handlers
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.executors import wait_for_batch

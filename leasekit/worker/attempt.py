@@ -13,26 +13,26 @@ from typing import Final
 
 from leasekit.backends.base import clock
 from leasekit.backends.retry import is_transient
-from leasekit.blocks.held import Held
-from leasekit.blocks.run import UserCodeRun, open_output
+from leasekit.backends.shared_session import SharedSession
+from leasekit.effects.backlog import Backlog
+from leasekit.effects.calls import Phase
 from leasekit.effects.intents import raise_if_intent_is_open
+from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.model import NO_RESULT_DETAIL
+from leasekit.holds.held import Held
+from leasekit.holds.run import UserCodeRun, open_output
 from leasekit.jobs import blocked, values
 from leasekit.jobs.claims import Claim
 from leasekit.jobs.endings import HELD_UP_REASON, RULES, Ending, Standing, find_standing
+from leasekit.jobs.lock_waits import Blockage, find_other_locker
 from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.backlog import Backlog
-from leasekit.lease.calls import Phase
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
-from leasekit.lease.lock_waits import Blockage, find_other_locker
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.lease.shared_session import SharedSession
-from leasekit.lease.write_gate import WriteGate
 from leasekit.worker import exits
 from leasekit.worker.closed_connections import CLOSED_REASON, ConnectionWatch
 from leasekit.worker.descriptors import SHORTAGE_REASON, DescriptorWatch

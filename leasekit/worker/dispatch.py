@@ -12,12 +12,12 @@ from contextlib import (
 )
 from typing import TypeVar
 
-from leasekit.blocks.held import Held, enter_work, gate_of
+from leasekit.callables import check_function
+from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.effects.calls import has_work_context
+from leasekit.holds.held import Held, enter_work, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.lease.callables import check_function
-from leasekit.lease.calls import has_work_context
-from leasekit.lease.synchronous import run_synchronously
 from leasekit.worker import django_connections
 
 Handler = Callable[[Held], object]

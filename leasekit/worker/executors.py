@@ -9,7 +9,7 @@ from contextvars import copy_context
 from queue import SimpleQueue
 from typing import Final
 
-from leasekit.blocks.held import Held
+from leasekit.holds.held import Held
 from leasekit.worker import django_connections
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.handlers import end_handler, run_handler

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from leasekit.errors import EffectResultUnavailable, GiveUp, Retry
 from leasekit.events.exceptions import describe_exception
 from leasekit.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
+from leasekit.jobs.lock_waits import Blockage, find_blockage
 from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
-from leasekit.lease.lock_waits import Blockage, find_blockage
 
 
 class HandlerExit(NamedTuple):

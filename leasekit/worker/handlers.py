@@ -11,13 +11,13 @@ from traceback import walk_tb
 from types import FrameType
 from typing import Final
 
-from leasekit.blocks.held import Held
+from leasekit.callables import check_function
 from leasekit.events.exceptions import describe_exception
 from leasekit.events.logger import get_logger
+from leasekit.holds.held import Held
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import NO_RESULT, VerdictKind
 from leasekit.jobs.values import to_result
-from leasekit.lease.callables import check_function
 from leasekit.worker import exits
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.exits import HandlerExit

@@ -17,8 +17,8 @@ from contextvars import copy_context
 from types import FrameType
 from typing import Final
 
-from leasekit.backends.threads import are_threads_greenlets, start_with_signals_blocked
-from leasekit.blocks.held import Held
+from leasekit.concurrency.threads import are_threads_greenlets, start_with_signals_blocked
+from leasekit.holds.held import Held
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.handlers import LimitExceeded, end_handler, is_shutdown, run_handler
 from leasekit.worker.loop import Worker

@@ -18,8 +18,11 @@ from operator import methodcaller
 from typing import Final, Protocol
 
 from leasekit.backends.base import MAX_BATCH_BYTES, clock, worker_id
+from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import DATABASE_ERRORS, Sleep, retry_briefly
 from leasekit.backends.row_security import check_row_security
+from leasekit.backends.shared_session import SharedSession
+from leasekit.effects.backlog import Backlog
 from leasekit.events.model import ERROR_KINDS
 from leasekit.jobs import transitions
 from leasekit.jobs.admission import Admission
@@ -30,10 +33,7 @@ from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import VerdictKind
 from leasekit.jobs.store import JobStore, QueueState, QueueStep
 from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.backlog import Backlog
-from leasekit.lease.outage import OutageView
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.lease.shared_session import SharedSession
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.closed_connections import ConnectionWatch
 from leasekit.worker.data_loss import DataLossWatch

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Final, TypeVar
 
 from leasekit.backends.lock_holder import explain_error
+from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS, RetryPolicy, Sleep, is_transient
-from leasekit.lease.outage import OutageView
 
 SILENT_OUTAGE_SECONDS: Final = 5.0  # a shorter outage is not reported
 

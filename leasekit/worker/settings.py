@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.urls import locate
+from leasekit.durations import check_times
 from leasekit.jobs.names import check_queue_name
 from leasekit.lease.client import busy_timeout_seconds
-from leasekit.lease.durations import check_times
 from leases import to_seconds
 
 if TYPE_CHECKING:  # slow to import

@@ -15,7 +15,7 @@ from queue import SimpleQueue
 from types import FrameType
 from typing import Any, Final
 
-from leasekit.backends.threads import start_with_signals_blocked
+from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.worker.loop import Worker
 from leasekit.worker.settings import WorkerSettings
 from leasekit.worker.wakeup import Wakeup

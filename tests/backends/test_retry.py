@@ -22,12 +22,12 @@ from leasekit import (
 )
 from leasekit.__main__ import main
 from leasekit.backends.base import FILE_SCHEME
+from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession, SQLiteTransaction
 from leasekit.effects import intents
 from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.outage import OutageView
 from leasekit.worker.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
@@ -72,8 +72,8 @@ class RetryTest(HoldTestCase):
         self.time = FakeTime()
         modules = (
             "backends.retry",
-            "blocks.hold",
-            "lease.outage",
+            "holds.hold",
+            "backends.outage",
             "worker.outage",
             "queue.results",
             "worker.loop",

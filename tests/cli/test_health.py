@@ -9,10 +9,10 @@ from importlib.util import find_spec
 from unittest import mock
 
 from leasekit import add, cancel, hold, resolve, status
-from leasekit.blocks.held import gate_of
-from leasekit.lease.lock_waits import Blockage
-from leasekit.lease.shared_session import SharedSession
-from leasekit.lease.synchronous import run_synchronously
+from leasekit.backends.shared_session import SharedSession
+from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.holds.held import gate_of
+from leasekit.jobs.lock_waits import Blockage
 from tests.events.support import HistoryTestCase, fail
 from tests.support.commands import CommandTest
 from tests.support.queues import succeed

@@ -19,7 +19,7 @@ from tests.support.slow import slow
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
 SHORT_GRACE: Final = patched_leases("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
 LIMIT_AFTER_STOP: Final = f"""
-from leasekit.blocks.run import UserCodeRun
+from leasekit.holds.run import UserCodeRun
 def expire_after_stop(block, expire=UserCodeRun.expire):
     os.waitid(os.P_ALL, 0, os.WSTOPPED | os.WNOWAIT)
     expire(block)

@@ -13,11 +13,11 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from leasekit.effects import protocol
+from leasekit.effects.backlog import Backlog
 from leasekit.effects.transitions import Call, Effect
 from leasekit.errors import EffectUnknown, NotPerformed
 from leasekit.jobs import values
 from leasekit.jobs.outcomes import JobResult
-from leasekit.lease.backlog import Backlog
 from leases import LeaseLost, OutcomeUnknown
 from tests.effects.model_database import Database, ModelSession
 from tests.sql.model_holder import Position

@@ -372,7 +372,7 @@ class CallsInFlightTest(EffectTestCase):
 
             await asyncio.wait_for(delegate(), CALL_SECONDS)
 
-        with mock.patch("leasekit.lease.calls.MAX_WAIT_TTLS", 2):
+        with mock.patch("leasekit.effects.calls.MAX_WAIT_TTLS", 2):
             self.work_async(handler, ttl=1)
         self.assertIn(len(self.calls), range(2, 100))
         self.assertEqual(self.job().state, "unknown")

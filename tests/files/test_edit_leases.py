@@ -127,7 +127,7 @@ class EditLeaseTest(EditTestCase):
             blocking_sleep = mock.Mock(side_effect=AssertionError("a shared thread must not sleep"))
             with (
                 mock.patch("leasekit.backends.retry.time", clock),
-                mock.patch("leasekit.blocks.hold.time", wraps=time, sleep=blocking_sleep),
+                mock.patch("leasekit.holds.hold.time", wraps=time, sleep=blocking_sleep),
                 mock.patch("asyncio.sleep", side_effect=clock.sleep),
             ):
                 self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))

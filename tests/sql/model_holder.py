@@ -13,14 +13,14 @@ from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import Parameters, Query, Row, ServerLocation, Snapshot
-from leasekit.blocks.held import Held
+from leasekit.backends.shared_session import SharedSession
+from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.effects.backlog import Backlog
+from leasekit.effects.write_gate import WriteGate
+from leasekit.holds.held import Held
 from leasekit.jobs import schema, sql
-from leasekit.lease.backlog import Backlog
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.shared_session import SharedSession
-from leasekit.lease.synchronous import run_synchronously
-from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import one_database, protocol, statements
 from leasekit.sql.adapters.base import Adapter, DriverConnection, TransactionWatch
 from leasekit.sql.state import state_of

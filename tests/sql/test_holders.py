@@ -23,9 +23,9 @@ from leasekit import (
     sql,
     status,
 )
+from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.urls import locate
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.lazy_session import LazySession
 from leasekit.sql import coroutines
 from leasekit.worker.attempt import Attempt
 from tests.sql.support import Application, SqlTestCase

@@ -12,7 +12,7 @@ from unittest import mock
 from leasekit import Retry, add, history, status
 from leasekit.backends.urls import locate
 from leasekit.jobs import blocked
-from leasekit.lease.lock_waits import Blockage, find_other_locker
+from leasekit.jobs.lock_waits import Blockage, find_other_locker
 from leases import LeaseTable
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.slow import slow

@@ -33,7 +33,7 @@ sys.exit(__main__.main(sys.argv[1:]))"""
 # For PATCHED_MAIN: --limit expires only once COMMAND has created `begun`, however slowly it starts.
 LIMIT_AFTER_START: Final = """
 import os, time
-from leasekit.blocks.run import UserCodeRun
+from leasekit.holds.run import UserCodeRun
 def expire_after_start(block, expire=UserCodeRun.expire):
     while not os.path.exists("begun") or not os.path.getsize("begun"):
         time.sleep(0.01)

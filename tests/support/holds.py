@@ -18,7 +18,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Held
-from leasekit.blocks.hold import HoldContextManager
+from leasekit.holds.hold import HoldContextManager
 from tests.support.logs import silence_logger
 
 ROOT: Final = Path(__file__).resolve().parents[2]

@@ -9,8 +9,8 @@ import unittest
 from contextlib import suppress
 from unittest import mock
 
-from leasekit.blocks.hold import HoldContextManager
 from leasekit.coroutines import hold, work
+from leasekit.holds.hold import HoldContextManager
 from leasekit.jobs.store import JobStore
 from leasekit.queue.api import add, cancel
 from leasekit.worker.attempt import Attempt

@@ -12,7 +12,7 @@ from contextvars import ContextVar
 
 from leasekit import LeaseLost, add, cancel, coroutines, forget, result
 from leasekit.backends.urls import locate
-from leasekit.blocks.run import open_output
+from leasekit.holds.run import open_output
 from leasekit.jobs.transitions import WORKER_DIED_REASON
 from leases import LARGEST
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, write_output

@@ -11,6 +11,7 @@ from unittest import mock
 
 from leasekit import GiveUp, OutcomeUnknown, add, history, retry, work
 from leasekit.backends.base import clock
+from leasekit.backends.outage import RECOVERY_MARGIN_SECONDS, OutageView
 from leasekit.backends.retry import is_transient
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.backends.urls import locate
@@ -18,7 +19,6 @@ from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.outage import RECOVERY_MARGIN_SECONDS, OutageView
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.output.publish import StagedFile
 from leasekit.queue.requeues import find_requeued
@@ -129,7 +129,7 @@ class NeighbourTest(HoldTestCase):
         claim = partial(transitions.claim, worker="B", max_attempts=5, ttl_ms=60_000)
         with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
             store.update("neighbour", claim)
-        with mock.patch("leasekit.lease.outage.is_transient", wraps=is_transient) as noticed:
+        with mock.patch("leasekit.backends.outage.is_transient", wraps=is_transient) as noticed:
             work(handler, ttl=3)
         returned_at, taken_over_at = times
         self.assertGreaterEqual(taken_over_at - returned_at, RECOVERY_MARGIN_SECONDS)

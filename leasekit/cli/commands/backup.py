@@ -12,12 +12,12 @@ from typing import Final
 
 from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files
 from leasekit.backends.urls import locate, locate_existing
-from leasekit.blocks.hold import hold
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import check_file
 from leasekit.errors import Taken
+from leasekit.holds.hold import hold
 from leases import LeaseLost
 
 SQLITE_HEADER: Final = b"SQLite format 3\0"

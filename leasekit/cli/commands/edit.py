@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 
 from leasekit.backends.retry import POLL_SECONDS
-from leasekit.blocks.held import Held
 from leasekit.cli.commands.run import RunOptions, parse_name_and_command, run_under_lease
 from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.cli.display.shell import format_command
@@ -32,6 +31,7 @@ from leasekit.files import copies
 from leasekit.files.edit import EditContextManager
 from leasekit.files.edit import edit as edit_file
 from leasekit.files.merge import Merge, MergeOutcome, has_unresolved_conflicts
+from leasekit.holds.held import Held
 
 USAGE: Final = """\
 FILE [--ttl TIME] [--wait TIME] [--limit TIME] [--db PATH]

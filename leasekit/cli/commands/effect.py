@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Session
+from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.urls import locate, require_existing
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
@@ -32,16 +33,15 @@ from leasekit.cli.process.effect_context import (
 )
 from leasekit.cli.process.execution import SPAWN_STATUS_HELP, raise_for_status
 from leasekit.cli.process.signals import Signals
+from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects import protocol
+from leasekit.effects.backlog import Backlog
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller
 from leasekit.errors import EffectResultUnavailable, EffectUnknown
 from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
 from leasekit.jobs.outcomes import JobResult
-from leasekit.lease.backlog import Backlog
-from leasekit.lease.lazy_session import LazySession
-from leasekit.lease.synchronous import run_synchronously
 from leases import LeaseLost
 
 USAGE: Final = """\

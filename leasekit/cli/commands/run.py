@@ -8,8 +8,6 @@ from functools import partial
 from typing import Final
 
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS
-from leasekit.blocks.held import Held
-from leasekit.blocks.hold import HoldContextManager, hold
 from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.cli.durations import parse_duration_or_forever
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
@@ -27,6 +25,8 @@ from leasekit.cli.process.execution import (
 from leasekit.cli.process.signals import Signals
 from leasekit.errors import Cancelled, Done, EffectUnknown, Taken
 from leasekit.events.exceptions import describe_exception
+from leasekit.holds.held import Held
+from leasekit.holds.hold import HoldContextManager, hold
 from leases import LeaseLost
 
 USAGE: Final = """\

@@ -20,10 +20,10 @@ from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from leasekit.backends.suspension import allow_suspension
-from leasekit.blocks.held import Held
 from leasekit.cli.display.shell import quote
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
 from leasekit.cli.process.signals import Signals, has_terminal
+from leasekit.holds.held import Held
 
 KILL_GRACE_SECONDS: Final = 10.0  # from SIGTERM to SIGKILL
 # How long background processes may outlive a successful COMMAND, with and without an output file.

@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Final
 
-from leasekit.blocks.held import Held
 from leasekit.cli.display.messages import describe_error
 from leasekit.cli.display.progress import Progress
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
@@ -19,6 +18,7 @@ from leasekit.cli.process.child import InvalidArguments, Supervision
 from leasekit.cli.process.execution import CommandOptions, supervise_command
 from leasekit.cli.process.job_files import JobFiles
 from leasekit.cli.process.signals import Signals
+from leasekit.holds.held import Held
 from leasekit.jobs.names import NAME_PLACEHOLDER
 from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.worker import exits

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend
 from leasekit.backends.urls import DB_VARIABLE
-from leasekit.blocks.held import Held
+from leasekit.holds.held import Held
 
 DATABASE_VARIABLE: Final = "LEASE_STORE"
 CONTEXT_VARIABLE: Final = "LEASE_CONTEXT"

@@ -8,7 +8,6 @@ import signal
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from leasekit.blocks.held import Held
 from leasekit.cli.display.messages import print_message
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
@@ -17,6 +16,7 @@ from leasekit.cli.process.child import Streams, Supervision, run_to_end, supervi
 from leasekit.cli.process.effect_context import provide_context
 from leasekit.cli.process.placeholders import literal_placeholder_warning, substitute
 from leasekit.cli.process.signals import Signals
+from leasekit.holds.held import Held
 
 COMMAND_ENVIRONMENT_HELP: Final = """\
 environment passed to COMMAND:

@@ -90,7 +90,7 @@ class AddTest(PostgresApplicationMixin, test_add.AddTest):
         """)
         with (
             mock.patch("leasekit.sql.adding.MAX_PIECE_NAMES", 2),
-            mock.patch("leasekit.backends.server.bulk.MAX_PIECE_NAMES", 2),
+            mock.patch("leasekit.backends.postgres.bulk.MAX_PIECE_NAMES", 2),
         ):
             self.assertEqual(self.add_in_transaction(*"zyxzwv", "old", user=role), 5)
             add_many({name: name for name in "edacb"}, db=f"{self.app_address}&user={role}")

@@ -12,9 +12,9 @@ from psycopg import IsolationLevel
 
 from leasekit import Cancelled, LeaseLost, add, cancel, forget, history, hold, status, work
 from leasekit.backends.retry import is_transient
-from leasekit.blocks.held import gate_of
+from leasekit.backends.shared_session import SharedSession
 from leasekit.errors import SchemaTooNew, ServerError
-from leasekit.lease.shared_session import SharedSession
+from leasekit.holds.held import gate_of
 from leasekit.sql import fence, record_once
 from tests.integration.drivers import test_sql_drivers, test_sql_postgres
 from tests.integration.support.applications import PostgresApplicationMixin

@@ -12,7 +12,7 @@ import psycopg
 
 from leasekit import EffectUnknown, LeaseLost, add
 from leasekit.backends.base import worker_id
-from leasekit.backends.server.session import PostgresTransaction
+from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.effects import intents, store
 from leasekit.effects.transitions import Call, Caller

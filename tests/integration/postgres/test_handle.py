@@ -102,7 +102,7 @@ class ConnectionTest(PostgresQueueTestCase):
 
     def test_payloads_stay_with_their_names_across_pieces(self):
         jobs = {str(number): number for number in range(7)}
-        with mock.patch("leasekit.backends.server.bulk.MAX_PIECE_NAMES", 3):
+        with mock.patch("leasekit.backends.postgres.bulk.MAX_PIECE_NAMES", 3):
             add_many(jobs, db=self.handle)
         self.assertEqual(self.jobs("name, payload"), [(name, name) for name in jobs])
 

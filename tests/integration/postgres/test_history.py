@@ -12,7 +12,7 @@ from unittest import mock
 import psycopg
 
 from leasekit import Done, Taken, add, history, hold
-from leasekit.backends.server.session import PostgresTransaction
+from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.backends.urls import locate
 from leasekit.events.reader import HistoryReader
 from leasekit.events.sql import INSERT_EVENT

@@ -21,17 +21,17 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
+from leasekit.backends.postgres import PostgresBackend
+from leasekit.backends.postgres.errors import to_server_error
+from leasekit.backends.postgres.schema_choice import choose_schema
 from leasekit.backends.retry import is_transient
-from leasekit.backends.server import PostgresBackend
-from leasekit.backends.server.errors import to_server_error
-from leasekit.backends.server.schema_choice import choose_schema
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
 from leases import LeaseLost, reconcile
-from tests.blocks import test_other_thread
 from tests.cli import test_run
+from tests.holds import test_other_thread
 from tests.integration.support.backend import CONNECTIONS, SECRET, PostgresMixin
 from tests.integration.support.postgres import TIMEOUT_SECONDS
 from tests.support.commands import ROOT, CommandTest
@@ -395,6 +395,6 @@ class OtherThreadTest(PostgresMixin, test_other_thread.OtherThreadTest):
         url, options = self.url.partition("?")[0], f"-csearch_path={self.schema}"
         with mock.patch.dict(os.environ, PGOPTIONS=options), ExitStack() as stack:
             write_output(self.enter_on_other_thread(stack, db=url), "new")
-            with mock.patch("leasekit.backends.server.backend.choose_schema", leave_and_choose):
+            with mock.patch("leasekit.backends.postgres.backend.choose_schema", leave_and_choose):
                 self.thread.submit(lambda: locate(url).exists()).result()
         self.assertEqual(were_connected, [True])

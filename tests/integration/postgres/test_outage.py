@@ -22,8 +22,8 @@ import psycopg
 
 from leasekit import hold
 from leasekit.backends.base import Query
+from leasekit.backends.postgres import PostgresBackend
 from leasekit.backends.retry import is_transient
-from leasekit.backends.server import PostgresBackend
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect
@@ -169,7 +169,9 @@ class TransientErrorTest(ServerTestCase):
         slow: list[Query] = [("SELECT pg_sleep(0.9)", {})] * 5
         began = time.monotonic()
         with (
-            mock.patch("leasekit.backends.server.backend.BUSY_TIMEOUT_SECONDS", SHORT_TTL_SECONDS),
+            mock.patch(
+                "leasekit.backends.postgres.backend.BUSY_TIMEOUT_SECONDS", SHORT_TTL_SECONDS
+            ),
             self.assertRaises(ServerError),
         ):
             locate(URL).read(*slow)

@@ -19,9 +19,9 @@ import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
 from leasekit.backends.base import clock
+from leasekit.backends.postgres import PostgresBackend, dialect
+from leasekit.backends.postgres.session import BEGIN_WRITE, PostgresTransaction
 from leasekit.backends.retry import is_transient
-from leasekit.backends.server import PostgresBackend, dialect
-from leasekit.backends.server.session import BEGIN_WRITE, PostgresTransaction
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
 from leasekit.jobs import sql, transitions

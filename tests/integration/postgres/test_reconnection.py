@@ -10,7 +10,7 @@ from unittest import mock
 import psycopg
 
 from leasekit import add, cancel, hold, result, status, work
-from leasekit.backends.server.session import PostgresSession
+from leasekit.backends.postgres.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
 from leasekit.jobs.store import JobStore

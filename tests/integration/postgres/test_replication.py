@@ -16,7 +16,7 @@ import psycopg
 import leasekit
 from leasekit import add, hold, sql
 from leasekit.backends.base import clock
-from leasekit.backends.server.session import PostgresTransaction
+from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
 from leasekit.jobs import transitions

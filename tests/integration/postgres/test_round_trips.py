@@ -26,8 +26,8 @@ from leasekit import (
     sql,
     work,
 )
-from leasekit.backends.server.bulk import EXCLUDE_CHANGES
-from leasekit.backends.server.session import PostgresSession
+from leasekit.backends.postgres.bulk import EXCLUDE_CHANGES
+from leasekit.backends.postgres.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.effects import store
 from leasekit.effects.transitions import Call, Caller

@@ -11,7 +11,7 @@ from unittest import mock
 import psycopg
 
 from leasekit import JobConflict, add, forget, history, hold, result, status, work
-from leasekit.backends.server import bulk
+from leasekit.backends.postgres import bulk
 from leasekit.errors import ServerError
 from leasekit.postgres.connection import CONNECT_TIMEOUT_SECONDS
 from leasekit.postgres.driver import connect
@@ -66,7 +66,7 @@ class SlowLinkTest(PostgresMixin, HoldTestCase):
         add(*names, payload=payload)
         with (
             slow_link(bytes_per_second=bytes_per_second),
-            mock.patch("leasekit.backends.server.errors.to_server_error", AssertionError),
+            mock.patch("leasekit.backends.postgres.errors.to_server_error", AssertionError),
             mock.patch("leasekit.worker.outage.MAX_OUTAGE_SECONDS", 0),
         ):
             self.assertEqual(work(lambda held: held.payload, concurrency=16, attempts=1), [])

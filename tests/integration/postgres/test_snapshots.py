@@ -10,7 +10,7 @@ from unittest import mock
 import psycopg
 
 from leasekit import add, cancel, retry, status
-from leasekit.backends.server.session import PostgresTransaction
+from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.jobs import sql, transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore

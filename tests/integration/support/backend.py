@@ -14,7 +14,7 @@ from unittest import mock
 
 import psycopg
 
-from leasekit.backends.server import dialect
+from leasekit.backends.postgres import dialect
 from leasekit.postgres import fresh
 from leasekit.postgres.settings import apply_settings
 from tests.integration.support.postgres import server
@@ -71,8 +71,8 @@ class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
             return rendered
 
         for target, render in (
-            ("backends.server.session.render_sql", dialect.render_sql),
-            ("backends.server.server_clock.render_sql", dialect.render_sql),
+            ("backends.postgres.session.render_sql", dialect.render_sql),
+            ("backends.postgres.server_clock.render_sql", dialect.render_sql),
             ("postgres.connection.apply_settings", apply_settings),
         ):
             patch = mock.patch(f"leasekit.{target}", partial(render_with_offset, render))

@@ -20,7 +20,7 @@ FORK_SERVER.set_forkserver_preload(
         "asyncpg",
         "django.urls",
         "django.utils.log",
-        "leasekit.backends.server",
+        "leasekit.backends.postgres",
         "leasekit.queue.work",
         "leasekit.sql.adapters.for_django",
         "leasekit.sql.adapters.for_psycopg",

@@ -9,10 +9,10 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from leasekit.backends.base import Backend, Session
+from leasekit.backends.lazy_session import LazySession
+from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.threads import start_with_signals_blocked
-from leasekit.lease.lazy_session import LazySession
-from leasekit.lease.outage import OutageView
+from leasekit.concurrency.threads import start_with_signals_blocked
 
 if TYPE_CHECKING:  # slow to import
     from concurrent.futures import Future

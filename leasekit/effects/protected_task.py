@@ -8,7 +8,7 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from leasekit.lease.calls import POLL_SECONDS, Calls
+from leasekit.effects.calls import POLL_SECONDS, Calls
 
 _Result = TypeVar("_Result")
 _running: Final[set[asyncio.Task[Any]]] = set()  # an event loop keeps only weak references

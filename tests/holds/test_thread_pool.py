@@ -8,7 +8,7 @@ from importlib.util import find_spec
 from unittest import mock
 
 from leasekit import Taken, hold
-from leasekit.blocks.thread_pool import PoolWaiter
+from leasekit.holds.thread_pool import PoolWaiter
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
 
@@ -24,7 +24,7 @@ def wait_for_job():
 
 @slow
 @unittest.skipUnless(find_spec("fastapi"), "it requires fastapi and uvicorn")
-@mock.patch("leasekit.blocks.thread_pool.FROZEN_SECONDS", FROZEN_SECONDS)
+@mock.patch("leasekit.holds.thread_pool.FROZEN_SECONDS", FROZEN_SECONDS)
 class ThreadPoolTest(HoldTestCase):
     def setUp(self):
         super().setUp()

@@ -11,13 +11,13 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from leasekit.backends.base import Backend
-from leasekit.backends.threads import start_with_signals_blocked
-from leasekit.blocks.held import Held
+from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.effects.write_gate import WriteGate
 from leasekit.events.logger import get_logger
 from leasekit.events.model import describe_success
+from leasekit.holds.held import Held
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.output.publish import StagedFile

@@ -30,11 +30,11 @@ from leasekit.backends.base import (
     Values,
     clock,
 )
+from leasekit.backends.postgres import batches, bulk
+from leasekit.backends.postgres.dialect import render_sql
+from leasekit.backends.postgres.errors import describe_error, translate_errors
+from leasekit.backends.postgres.server_clock import ServerClockLeases
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.server import batches, bulk
-from leasekit.backends.server.dialect import render_sql
-from leasekit.backends.server.errors import describe_error, translate_errors
-from leasekit.backends.server.server_clock import ServerClockLeases
 from leasekit.backends.spool import RowSpool
 from leasekit.errors import ServerError, TransactionConflict
 from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager, Statement

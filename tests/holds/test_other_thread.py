@@ -47,7 +47,7 @@ class OtherThreadTest(HoldTestCase):
     def count_warnings_of_wait(self, between_polls=lambda: None, **options):
         waiter = hold("job", **options)
         waiter.sleep = lambda seconds: (between_polls(), time.sleep(0.02))
-        with mock.patch("leasekit.blocks.own_holder.get_logger") as get_logger:
+        with mock.patch("leasekit.holds.own_holder.get_logger") as get_logger:
             self.assertRaises(Taken, run_empty_block, waiter)
         return get_logger().warning.call_count
 
@@ -62,7 +62,7 @@ class OtherThreadTest(HoldTestCase):
             self.assertEqual(self.count_warnings_of_wait(ttl=0.1, wait=1), 1)
             self.assertEqual(self.count_warnings_of_wait(wait=0.2), 0)
             self.assertEqual(self.count_warnings_of_wait(take_turns, ttl=0.1, wait=0.5), 0)
-            with mock.patch("leasekit.blocks.own_holder.worker_id", lambda: "another process"):
+            with mock.patch("leasekit.holds.own_holder.worker_id", lambda: "another process"):
                 self.assertEqual(self.count_warnings_of_wait(ttl=0.1, wait=0.5), 0)
 
     def test_error_propagates_and_the_leases_are_released(self):

@@ -18,11 +18,11 @@ from leasekit.backends.base import (
     ServerLocation,
     Snapshot,
 )
+from leasekit.backends.postgres.errors import translate_errors
+from leasekit.backends.postgres.schema_choice import OLD_SCHEMA, choose_schema
+from leasekit.backends.postgres.session import PostgresSession, read_snapshot, scan_snapshot
 from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.row_security import READ_TABLES, check_policies, list_secured
-from leasekit.backends.server.errors import translate_errors
-from leasekit.backends.server.schema_choice import OLD_SCHEMA, choose_schema
-from leasekit.backends.server.session import PostgresSession, read_snapshot, scan_snapshot
 from leasekit.backends.spool import RowSpool
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.urls import (

@@ -226,7 +226,7 @@ class CleanupTest(HoldTestCase):
         for module, effect in (
             ("lease.renewal", KeyboardInterrupt),
             ("lease.renewal", start_then_interrupt),
-            ("blocks.run", start_then_interrupt),
+            ("holds.run", start_then_interrupt),
         ):
             with (
                 self.subTest(module),

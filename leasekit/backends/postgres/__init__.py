@@ -12,7 +12,7 @@ Connection poolers reject or ignore that startup option, so the backend removes 
 from leases import LeasesError
 
 try:
-    from leasekit.backends.server.backend import PostgresBackend as PostgresBackend
+    from leasekit.backends.postgres.backend import PostgresBackend as PostgresBackend
 except ImportError:
     raise LeasesError(
         "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1.2'"

@@ -16,25 +16,25 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, S
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep, is_transient, retry_briefly
+from leasekit.backends.shared_session import SharedSession
 from leasekit.backends.urls import locate
-from leasekit.blocks.ending import describe_failure
-from leasekit.blocks.held import Held, enter_work, leave_work
-from leasekit.blocks.late_teardown import warn_if_response_was_sent
-from leasekit.blocks.own_holder import OwnHolderWatch
-from leasekit.blocks.run import UserCodeRun, open_output
+from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.durations import check_times, wait_seconds
+from leasekit.effects.backlog import Backlog
+from leasekit.effects.calls import has_work_context
+from leasekit.effects.write_gate import WorkKind, WriteGate
 from leasekit.errors import Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
-from leasekit.lease.backlog import Backlog
-from leasekit.lease.calls import has_work_context
+from leasekit.holds.ending import describe_failure
+from leasekit.holds.held import Held, enter_work, leave_work
+from leasekit.holds.late_teardown import warn_if_response_was_sent
+from leasekit.holds.own_holder import OwnHolderWatch
+from leasekit.holds.run import UserCodeRun, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
-from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.lease.shared_session import SharedSession
-from leasekit.lease.synchronous import run_synchronously
-from leasekit.lease.write_gate import WorkKind, WriteGate
 from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import Final
 
 from leasekit.backends.base import worker_id
-from leasekit.blocks.thread_pool import PoolWaiter
 from leasekit.errors import Taken
 from leasekit.events.logger import get_logger
+from leasekit.holds.thread_pool import PoolWaiter
 from leases import LeaseRow
 
 FULL_POOL_WARNING: Final = (

@@ -7,7 +7,7 @@ from functools import cache
 from typing import Any, Final
 
 from leasekit.backends.base import RowUpdate, Values
-from leasekit.backends.server.dialect import remove_index_hints
+from leasekit.backends.postgres.dialect import remove_index_hints
 from leasekit.postgres.prepared import MARK
 
 # If a compare-and-swap misses a row, a division by zero aborts the transaction before the COMMIT

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final, TypeVar
 
 from leasekit.backends.base import clock
-from leasekit.backends.server.dialect import READ_CLOCK, render_sql
+from leasekit.backends.postgres.dialect import READ_CLOCK, render_sql
 from leasekit.postgres.connection import BEGIN, COMMIT, Statement
 from leasekit.postgres.tables import LeaseOperations
 from leases import Lease, LeaseRow, check_name

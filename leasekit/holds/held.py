@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
-from leasekit.lease.write_gate import WriteGate
+from leasekit.effects.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import
     from pathlib import Path

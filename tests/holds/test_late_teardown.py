@@ -8,7 +8,7 @@ from importlib.util import find_spec
 from unittest import mock
 
 from leasekit import coroutines, hold
-from leasekit.blocks import late_teardown
+from leasekit.holds import late_teardown
 from tests.support.holds import HoldTestCase, write_output
 
 
@@ -27,7 +27,7 @@ class LateTeardownTest(HoldTestCase):
         app.include_router(router, dependencies=[Depends(dependency, **options)])
         set_up(app)
         request = {"type": "http", "method": "GET", "path": "/", "headers": [], "query_string": b""}
-        with mock.patch("leasekit.blocks.late_teardown.get_logger") as get_logger:
+        with mock.patch("leasekit.holds.late_teardown.get_logger") as get_logger:
             for _ in range(2):
                 asyncio.run(app({**request}, None, send))
         self.assertEqual(statuses.count(200), 2)
@@ -78,7 +78,7 @@ class LateTeardownTest(HoldTestCase):
 
         self.assertEqual(self.count_warnings(decorated), 1)
 
-    @mock.patch("leasekit.blocks.late_teardown._list_uses", side_effect=AttributeError)
+    @mock.patch("leasekit.holds.late_teardown._list_uses", side_effect=AttributeError)
     def test_unknown_internals_of_fastapi_do_not_prevent_publishing(self, list_uses):
         def dependency():
             with hold("job", output=self.file) as held:

@@ -10,15 +10,15 @@ from typing import Any, Final, Literal, TypeVar
 
 from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
+from leasekit.backends.shared_session import SharedSession
+from leasekit.effects import call_wait
+from leasekit.effects.backlog import Backlog
+from leasekit.effects.calls import ADMITTED, Action, ActiveCall, Calls, EndCheck, Phase
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
-from leasekit.lease import call_wait
-from leasekit.lease.backlog import Backlog
-from leasekit.lease.calls import ADMITTED, Action, ActiveCall, Calls, EndCheck, Phase
+from leasekit.jobs.lock_waits import MIN_WAIT_SECONDS, LockWaits, Waits
 from leasekit.lease.client import LeaseClient
-from leasekit.lease.lock_waits import MIN_WAIT_SECONDS, LockWaits, Waits
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.lease.shared_session import SharedSession
 from leases import LeaseLost
 
 NO_WAIT_ERRORS: Final = KeyboardInterrupt, GeneratorExit

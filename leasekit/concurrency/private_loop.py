@@ -10,7 +10,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import TypeVar
 
-from leasekit.backends.threads import start_with_signals_blocked
+from leasekit.concurrency.threads import start_with_signals_blocked
 
 _Result = TypeVar("_Result")
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from leasekit.lease.calls import POLL_SECONDS, Calls, Phase
+from leasekit.effects.calls import POLL_SECONDS, Calls, Phase
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop

@@ -1,0 +1,1 @@
+"""Start threads, and run coroutines, on behalf of the other packages."""

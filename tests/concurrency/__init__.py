@@ -1,0 +1,1 @@
+"""Tests of the helpers for threads and coroutines."""
