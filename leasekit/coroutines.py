@@ -110,17 +110,14 @@ class _AsyncHold(Generic[_Held]):
         has_work_context.set(True)
         thread = _shared_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
         manager = await _run_in(thread, self._create)  # validation accesses the file system
-        retry = RetryPolicy(manager.wait)
+        retry, try_enter = RetryPolicy(manager.wait), partial(self._try_enter, thread, manager)
         while True:
             try:
-                held = await self._try_enter(thread, manager)
+                held = await retry.call_async(try_enter, asyncio.sleep)
                 enter_work(held)
                 return held
             except Taken as taken:
                 if isinstance(taken, Closed) or retry.has_expired():
-                    raise
-            except Exception as error:
-                if not retry.should_retry(error):
                     raise
             await asyncio.sleep(retry.next_delay())
 

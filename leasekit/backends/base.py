@@ -10,17 +10,16 @@ from __future__ import annotations
 import math
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from leasekit.backends.spool import RowSpool
-from leases import Lease, Leases, Sink
+from leases import Leases, Sink
 
 BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
 FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
 MAX_BATCH_BYTES: Final = 1024 * 1024  # of payloads or results; the one that reaches it is the last
-MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 QUEUE_TABLE: Final = "leases_queue"
 OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.jobs.schema`
 
@@ -170,19 +169,6 @@ class Session(Protocol):
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
-
-    def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
-        """Renew leases, and yield each renewed one with its new deadline.
-
-        Skip a lease that is no longer held, or whose row another transaction has locked. SQLite has
-        no row locks, so there the call waits for the lock on the whole database.
-        """
-
-    def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
-        """Claim expired leases again, and return the new ones, whose epochs are one higher.
-
-        Skip a lease that is unexpired, completed or superseded, or whose row is locked.
-        """
 
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and the file was not replaced."""

@@ -1,4 +1,4 @@
-"""Decide which database errors are retried, and for how long.
+"""Retry a database call after an outage, and a transaction after a conflict.
 
 One try waits for locks for its session's *busy timeout*: at most 1 s in a queue worker or the
 renewal thread, and at most BUSY_TIMEOUT_SECONDS elsewhere. A PostgreSQL server also gets some time
@@ -8,7 +8,8 @@ After a transient error, the caller tries again until the deadline of one `Retry
 try starts no later than that deadline, and runs to its end.
 
     Caller                                  Deadline                        Module
-    a queue worker                          MAX_OUTAGE_SECONDS per outage   worker.outage
+    a queue worker                          MAX_OUTAGE_SECONDS per outage   worker.loop
+    an effect, until its work is stopped    MAX_OUTAGE_SECONDS per commit   effects.protocol
     `hold`, to acquire its leases           `wait`                          holds.hold
     `hold(once=True)`, to read the job      BUSY_TIMEOUT_SECONDS            holds.hold
     `hold`, on leaving                      `ttl` per step                  holds.hold
@@ -18,22 +19,26 @@ try starts no later than that deadline, and runs to its end.
 
 All other callers use `retry_briefly`, which gives up after the busy timeout. They include `add`,
 `status`, the setup of an output file, and cleanup.
+
+A *conflict* means that another worker changed a row after a transaction read it. The transaction
+starts again at once, under a `ConflictLimit`.
 """
 
 from __future__ import annotations
 
 import sqlite3
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from typing import Final, TypeVar, cast
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Session
-from leasekit.errors import ServerBusy
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Transaction
+from leasekit.errors import ServerBusy, TransactionConflict
 from leases import TRANSIENT_SQLITE_MESSAGES, Leases, LeasesError, OutcomeUnknown, Sink
 
 POLL_SECONDS: Final = 0.25  # between retries, and between checks for a free lease or job
 MAX_OUTAGE_SECONDS: Final = 3600.0
+MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 DATABASE_ERRORS: Final = sqlite3.Error, LeasesError
 
 Sleep = Callable[[float], object]  # can raise an exception to end a wait
@@ -66,20 +71,32 @@ class RetryPolicy:
         *,
         busy_timeout_seconds: float = 0.0,
         sleep: Sleep | None = None,
-        on_retry: Callable[[Exception], object] | None = None,
+        on_retry: Callable[[Exception], object] = lambda error: None,
     ) -> None:
-        self._deadline = time.monotonic() + timeout_seconds
+        self._started: float | None = time.monotonic()
+        self._timeout_seconds = timeout_seconds
         self._busy_timeout_seconds = busy_timeout_seconds
         self._sleep = sleep or time.sleep
         self._on_retry = on_retry
 
+    def reset(self) -> None:
+        """Allow the whole timeout again, counted from the next transient error."""
+        self._started = None
+
+    def seconds_waited(self) -> float:
+        """Return how much of the timeout has passed."""
+        now = time.monotonic()
+        if self._started is None:
+            self._started = now
+        return now - self._started
+
     def has_expired(self) -> bool:
         """Return whether the deadline has passed."""
-        return time.monotonic() >= self._deadline
+        return self.seconds_waited() >= self._timeout_seconds
 
     def next_delay(self) -> float:
         """Return the seconds to sleep before the next try, without passing the deadline."""
-        return _poll_delay(self._deadline)
+        return max(0.0, min(POLL_SECONDS, self._timeout_seconds - self.seconds_waited()))
 
     def should_retry(self, error: Exception) -> bool:
         """Return whether `error` is transient and the deadline has not passed."""
@@ -92,18 +109,51 @@ class RetryPolicy:
             try:
                 return operation()
             except Exception as error:
-                if isinstance(error, ServerBusy) and time.monotonic() < busy_until:
-                    time.sleep(_poll_delay(busy_until))
+                should_retry = self.should_retry(error)
+                if isinstance(error, ServerBusy) and (left := busy_until - time.monotonic()) > 0:
+                    time.sleep(min(POLL_SECONDS, left))
                     continue
-                if not self.should_retry(error):
+                if not should_retry:
                     raise
-                if self._on_retry:
-                    self._on_retry(error)
+                self._on_retry(error)
             self._sleep(self.next_delay())
 
+    async def call_async(
+        self,
+        operation: Callable[[], Awaitable[_Result]],
+        sleep: Callable[[float], Awaitable[object]],
+    ) -> _Result:
+        """Like `call`, for a caller that must not block. It has no busy timeout of its own."""
+        while True:
+            try:
+                return await operation()
+            except Exception as error:
+                if not self.should_retry(error):
+                    raise
+                self._on_retry(error)
+            await sleep(self.next_delay())
 
-def _poll_delay(deadline: float) -> float:
-    return max(0.0, min(POLL_SECONDS, deadline - time.monotonic()))
+
+class ConflictLimit:
+    """Suppresses TransactionConflict in the body of a loop, until it has come too often."""
+
+    _count = 0
+
+    def __enter__(self) -> None:
+        self._count += 1
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> bool:
+        return kind is TransactionConflict and self._count < MAX_CONFLICTS
+
+
+def transact(
+    session: Session, queries: Sequence[Query], apply: Callable[[Transaction], _Result]
+) -> _Result:
+    """Run `queries` and `apply` in one transaction, and start again after a conflict."""
+    limit = ConflictLimit()
+    while True:
+        with limit, session.transaction(*queries) as transaction:
+            return apply(transaction)
 
 
 def retry_briefly(operation: Callable[[], _Result], seconds: float | None = None) -> _Result:

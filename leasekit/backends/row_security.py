@@ -68,7 +68,7 @@ def check_policies(tables: Sequence[Row], read: Callable[[Query], Snapshot]) -> 
     """Raise ServerError if that query has found a table without a policy, or warn of a doubt."""
     for name, role, command, admitted in tables:
         if admitted == "none":
-            hidden = ", ".join(row[0] for row in tables if row[-1] == "none")
+            hidden = ", ".join(table for table, *_, rows in tables if rows == "none")
             raise ServerError(
                 f"row-level security hides all rows of {hidden} from role {role!r}, which no "
                 f"policy admits for {command}; CREATE POLICY for that role, or DISABLE ROW LEVEL "

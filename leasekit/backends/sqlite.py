@@ -30,7 +30,7 @@ from leasekit.backends.base import (
 from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.spool import RowSpool
 from leasekit.errors import TransactionConflict
-from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseTable, identify_file, is_mounted
+from leases import MOUNTED_ALONE, FencedSink, LeaseTable, identify_file, is_mounted
 
 SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database
 READ_ONLY_MESSAGE: Final = "attempt to write a readonly database"
@@ -254,25 +254,6 @@ class SQLiteSession:
                     for row in connection.execute(render_sql(template), parameters).fetchall()
                 )
             return counts
-
-    def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
-        """Renew leases one by one: SQLite has no row locks, and a renewal needs no sync."""
-        for lease in leases:
-            if renewed := self.leases.renew(lease, now=clock(), ttl=ttl_ms):
-                yield renewed
-
-    def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
-        """Claim expired leases again, in one transaction and with one sync."""
-        reclaimed = []
-        with self.leases.together():
-            now = clock()
-            for lease in leases:
-                row = self.leases.get(lease.resource)
-                if row is None or (row.owner, row.epoch) != (lease.owner, lease.epoch):
-                    continue
-                if claimed := self.leases.claim(lease.resource, lease.owner, now=now, ttl=ttl_ms):
-                    reclaimed.append(claimed)
-        return reclaimed
 
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and the file was not replaced."""

@@ -10,7 +10,7 @@ from leasekit.errors import EffectUnknown
 from leasekit.events.model import NewEvent
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import sql
-from leasekit.lease.client import is_same_grant
+from leasekit.lease import rules, statements
 from leases import Lease, LeaseRow
 
 
@@ -37,21 +37,21 @@ def complete_hold(session: Session, lease: Lease, result: str, *, event: NewEven
     commit an intent.
     """
     recorder = recorder_for(session)
-    parameters: Parameters = {"name": lease.resource, "result": result}
+    parameters: Parameters = {"name": lease.resource}
     queries: list[Query] = [(sql.LOCK_LEASE, parameters)]
     if has_effect_table(session):
         queries.append((sql.LIST_OPEN_INTENTS_OF_NAME, parameters))
     with session.transaction(*queries) as transaction:
         leases, intents = (*transaction.results, [])[:2]
         row = LeaseRow(lease.resource, *leases[0]) if leases else None
-        if row is None or not is_same_grant(row, lease):
+        if row is None or not rules.is_same_grant(row, lease):
             return False
         if row.result is not None:  # the reply to an earlier commit was lost
             return row.result == result
         if intents:
             raise EffectUnknown(*intents[0])
-        if row.deadline <= transaction.now:
+        if not (completed := rules.complete(row, lease, result, transaction.now)):
             return False
-        transaction.execute(sql.COMPLETE_LEASE, parameters)
+        statements.save(transaction, [(row, completed)])
         recorder.add(transaction, [event])
     return True

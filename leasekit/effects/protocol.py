@@ -6,14 +6,13 @@ driver they never suspend; see `run_synchronously`.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Protocol, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
-from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, POLL_SECONDS, is_transient
+from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, RetryPolicy, is_transient
 from leasekit.effects import store
 from leasekit.effects.backlog import Backlog
 from leasekit.effects.binding import Refusal
@@ -177,21 +176,20 @@ async def run_with_retries(
     `settle` keeps an outcome that this process knows from becoming unknown. If the operation does
     not finish, it is left in the backlog. After Ctrl-C or a cancellation, it is also tried once.
     """
-    started = time.monotonic()
+
+    def on_retry(error: Exception) -> None:
+        if driver.is_stopping() and brief.has_expired():
+            raise error
+        if operation is settle:  # after `limit`, the worker does not wait for this thread
+            driver.backlog[operation] = driver.name
+
+    brief = RetryPolicy(BUSY_TIMEOUT_SECONDS)
+    retry = RetryPolicy(MAX_OUTAGE_SECONDS, on_retry=on_retry)
     try:
         with driver.waiting():
-            while True:
-                try:
-                    result = await driver.run(operation)
-                    driver.backlog.pop(operation, None)
-                    return result
-                except Exception as error:
-                    timeout = BUSY_TIMEOUT_SECONDS if driver.is_stopping() else MAX_OUTAGE_SECONDS
-                    if not is_transient(error) or time.monotonic() - started >= timeout:
-                        raise
-                if operation is settle:  # after `limit`, the worker does not wait for this thread
-                    driver.backlog[operation] = driver.name
-                await driver.sleep(POLL_SECONDS)
+            result = await retry.call_async(partial(driver.run, operation), driver.sleep)
+            driver.backlog.pop(operation, None)
+            return result
     except (Exception, GeneratorExit) as error:  # a coroutine that is being closed cannot wait
         if settle and is_transient(error):
             driver.backlog[settle] = driver.name

@@ -20,12 +20,11 @@ from leasekit.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import sql
 from leasekit.jobs.outcomes import JobResult
-from leasekit.jobs.rows import Changes, parse_job, parse_lease_and_sink, transact
+from leasekit.jobs.rows import Changes, parse_job, transact
 from leasekit.text import storable_text
 from leases import check_name
 
 MAX_STEP_BYTES: Final = 1024  # in UTF-8; PostgreSQL indexes it together with the name
-_JOB_COLUMN_COUNT: Final = 18  # in GET_STEP; as `parse_job` takes them
 
 StepTransition = Callable[[StepRecord, int], StepRecord]  # takes the step and the current time
 
@@ -252,11 +251,11 @@ def _accepts_any(effect: Effect) -> bool:
 
 
 def _parse_step(name: str, row: Row) -> StepRecord:
-    job_row, (has_other_intent, *effect_row) = row[:_JOB_COLUMN_COUNT], row[_JOB_COLUMN_COUNT:]
-    lease, sink = parse_lease_and_sink(name, job_row)
-    job = None if job_row[0] is None else parse_job(job_row)
-    effect = None if effect_row[0] is None else parse_effect(effect_row)
-    return StepRecord(effect, lease, sink, job, bool(has_other_intent))
+    job, (has_other_intent, *columns) = parse_job((name, *row))
+    effect = parse_effect(columns) if any(columns) else None
+    return StepRecord(
+        effect, job.lease, job.sink, job if job.state else None, bool(has_other_intent)
+    )
 
 
 def parse_effect(columns: Sequence[Any]) -> Effect:

@@ -12,7 +12,8 @@ from leasekit.effects import binding
 from leasekit.effects.transitions import Caller, Effect, StepRecord
 from leasekit.events.model import NewEvent
 from leasekit.jobs import sql
-from leasekit.jobs.transitions import JobRecord
+from leasekit.jobs.reasons import NO_REASON
+from leasekit.jobs.transitions import AttemptState, JobRecord
 from leases import LARGEST, LeaseRow, SinkRow
 
 
@@ -25,8 +26,10 @@ def expect_step(caller: Caller, effect: Effect | None) -> StepRecord:
     name, owner, epoch, is_job = caller
     lease = LeaseRow(name, owner, epoch, LARGEST, None)
     sink = SinkRow(name, epoch, 0, 0, None)
-    job = JobRecord(name, "open", 0, 1, epoch, owner, None, None, lease, sink) if is_job else None
-    return StepRecord(effect, lease, sink, job, has_other_intent=False)
+    job = JobRecord(
+        name, "open", 0, 1, epoch, AttemptState.COUNTED, owner, None, NO_REASON, lease, sink
+    )
+    return StepRecord(effect, lease, sink, job if is_job else None, has_other_intent=False)
 
 
 def swap_step(

@@ -202,7 +202,7 @@ def is_current(stored: StepRecord, caller: Caller) -> bool:
         return False
     if job is None:
         return not caller.is_job
-    return job.state == "open" and (job.worker is not None or not caller.is_job)
+    return job.awaits_outcome() if caller.is_job else job.state == "open"
 
 
 def check_is_current(stored: StepRecord, caller: Caller) -> None:

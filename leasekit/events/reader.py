@@ -142,7 +142,7 @@ class HistoryReader:
     def _read_gap(self, gap: _Gap) -> Iterator[Event]:
         """Yield the selected events in a gap, and replace it with its parts that are empty."""
         for row in self._read_range(sql.LIST_PAGE, gap.first, gap.last, {"since": 0}):
-            number, recorded_at, name = row[:3]
+            number, recorded_at, name, *_ = row
             self._gaps.remove(gap)
             if number > gap.first:
                 self._gaps.append(gap._replace(last=number - 1))

@@ -16,7 +16,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from leasekit.jobs.transitions import WORKER_DIED_REASON, JobRecord
+from leasekit.jobs.reasons import ReasonKind
+from leasekit.jobs.transitions import JobRecord
 from leases import LARGEST
 
 SUSPECT_ATTEMPTS: Final = 2
@@ -56,4 +57,4 @@ class Admission(NamedTuple):
 
 
 def _has_crashed(claimed: JobRecord) -> bool:
-    return claimed.attempts > 1 and claimed.reason == WORKER_DIED_REASON
+    return claimed.attempts > 1 and claimed.reason.kind is ReasonKind.WORKER_DIED

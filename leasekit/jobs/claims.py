@@ -52,7 +52,7 @@ class ClaimRequest(NamedTuple):
 def find_refused(request: ClaimRequest, next_jobs: Snapshot) -> JobRecord | None:
     """Return the first job of a queue if it has to wait, as its claim would store it."""
     now, (rows,) = next_jobs
-    jobs = (parse_job(row[5:]) for row in sorted(rows))
+    jobs = (_parse_candidate(row, "").job for row in sorted(rows))
     first = next((job for job in jobs if job.name not in request.excluded), None)
     if first is None or first.due:  # a delayed job has no rank until it is promoted
         return None
@@ -71,10 +71,16 @@ def take_turns(
     ranked = []
     for turn, (queue, running_count) in enumerate(request.queues):
         for position, row in enumerate(sorted(found[turn])):
-            job = parse_job(row[5:])
-            slot = -1 if position == 0 and job.name in refused else running_count + position
-            ranked.append((slot, turn, Candidate(job, row[3], row[4], queue)))
+            candidate = _parse_candidate(row, queue)
+            is_first = position == 0 and candidate.job.name in refused
+            ranked.append((-1 if is_first else running_count + position, turn, candidate))
     return [candidate for _, _, candidate in sorted(ranked)]
+
+
+def _parse_candidate(row: Row, queue: str) -> Candidate:
+    _rank, _since, _number, payload_bytes, payload, *columns = row
+    job, _ = parse_job(columns)
+    return Candidate(job, payload_bytes, payload, queue)
 
 
 def claim_batch(
@@ -83,23 +89,23 @@ def claim_batch(
     request: ClaimRequest,
     started_ms: int,
 ) -> tuple[list[Claim], list[JobRecord], int]:
-    """Claim a batch of jobs. Also return those given up, and the number excluded."""
+    """Claim a batch of jobs. Also return those given up, and the number skipped."""
     now = changes.now
     claims: list[Claim] = []
     given_up = []
-    excluded_count = 0
+    skipped_count = 0
     admission = request.admission
     batch_bytes = 0
     for old, payload_bytes, payload, queue in candidates:
         if len(claims) == request.slots or batch_bytes >= MAX_BATCH_BYTES:
             break
         new = request.transition(old, now)
-        is_excluded = old.name in request.excluded
-        if new.is_open() and not is_excluded:
-            is_excluded = not admission.admits(new)
+        is_skipped = new is old or old.name in request.excluded
+        if new.is_open() and not is_skipped:
+            is_skipped = not admission.admits(new)
             admission = admission.beside(new)  # even if it has to wait
-        if is_excluded:
-            excluded_count += 1
+        if is_skipped:
+            skipped_count += 1
             continue
         changes.replace_job(old, new)
         if new.is_open():
@@ -113,7 +119,7 @@ def claim_batch(
         elif new.state != "done":
             changes.add_events([final_event(new)])
             given_up.append(new)
-    return claims, given_up, excluded_count
+    return claims, given_up, skipped_count
 
 
 def with_long_payloads(

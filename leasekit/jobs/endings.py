@@ -19,14 +19,21 @@ from leasekit.events.model import (
 from leasekit.jobs import blocked, transitions
 from leasekit.jobs.events import FINAL_KINDS, describe_revival, final_event
 from leasekit.jobs.outcomes import Verdict, VerdictKind
+from leasekit.jobs.reasons import (
+    HELD_UP_TEXT,
+    NO_REASON,
+    Reason,
+    ReasonKind,
+    decode_reason,
+    describe_lock_wait,
+)
 from leasekit.jobs.transitions import JobRecord, OpenIntent
-from leasekit.lease.client import CANCEL_OWNER, is_same_grant
+from leasekit.lease.rules import CANCEL_OWNER, is_same_grant
 from leasekit.text import storable_text
 from leases import Lease, LeaseRow
 
 FAULT_DELAY_MS: Final = 1000  # so that no fault requeues a job in a tight loop
-HELD_UP_REASON: Final = "the lease database held it up, and its limit passed"
-HELD_UP_AGAIN_REASON: Final = f"{HELD_UP_REASON} again; check whether the job locks that database"
+HELD_UP_AGAIN_REASON: Final = f"{HELD_UP_TEXT} again; check whether the job locks that database"
 OPEN_INTENT_NOTE: Final = "; it counts as a failure because an effect's outcome is unknown"
 HANDLER_FAILURES: Final = VerdictKind.FAILED, VerdictKind.GAVE_UP, VerdictKind.LACKS_RESULT
 LOCK_WAITS: Final = VerdictKind.BLOCKED, VerdictKind.LOCKED
@@ -128,10 +135,13 @@ def decide(job: JobRecord | None, now: int, ending: Ending, evidence: Evidence) 
         ):
             # A handler that has run to its end without confirming an intent would do so again.
             is_last = ending.has_returned and evidence.has_earlier_intent
-            new = apply_rule(job, now, verdict, 0 if is_last else ending.max_attempts)
+            new = apply_rule(job, now, verdict, ending.lease, 0 if is_last else ending.max_attempts)
         case Standing.ORPHANED, _:
-            requeued = apply_rule(job, now, Verdict(VerdictKind.OUTAGE), ending.max_attempts)
-            return _reject(requeued, ending)
+            orphan, outage = (
+                ending.lease._replace(epoch=job.lease.epoch),
+                Verdict(VerdictKind.OUTAGE),
+            )
+            return _reject(apply_rule(job, now, outage, orphan, ending.max_attempts), ending)
         case _:
             return _reject(job, ending)
     return Decision(new, _list_events(job, new, ending, verdict), verdict, job.state == "given up")
@@ -145,7 +155,7 @@ def find_standing(job: JobRecord, epoch: int, lease: Lease) -> Standing:
         return Standing.RECORDED if job.state == "done" else Standing.SUPERSEDED
     if not job.is_held_by(lease):
         return Standing.ORPHANED if job.has_orphaned_lease(lease) else Standing.SUPERSEDED
-    if job.worker is not None and job.state == "open":
+    if job.awaits_outcome():
         return Standing.CURRENT
     if job.lease.deadline == 0:
         return Standing.RECORDED
@@ -159,7 +169,7 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
     is_recorded = standing is Standing.RECORDED
     match kind:
         case VerdictKind.SUCCEEDED if is_recorded and not job.is_done():
-            return Verdict(VerdictKind.FAILED, job.reason or "")  # the obstacle may be gone by now
+            return Verdict(VerdictKind.FAILED, job.reason.text or "")  # the obstacle may be gone
         case VerdictKind.SUCCEEDED if not is_recorded and job.obstacle():
             kind, reason = VerdictKind.FAILED, job.obstacle()
         case VerdictKind.SUCCEEDED:
@@ -173,11 +183,11 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
         case VerdictKind.LACKS_RESULT if evidence.missing_result not in reason + ending.note:
             reason += f": {evidence.missing_result}"  # an exit status does not name the step
         # A job that itself locks the database would otherwise never run out of attempts.
-        case VerdictKind.TIMED_OUT_IN_OUTAGE if _was_held_up(ending.claimed):
+        case VerdictKind.TIMED_OUT_IN_OUTAGE if ending.claimed.reason.kind is ReasonKind.HELD_UP:
             kind, reason = VerdictKind.TIMED_OUT, HELD_UP_AGAIN_REASON
         case _ if kind in LOCK_WAITS:
-            number = blocked.count_waits(ending.claimed.reason) + 1
-            reason, delay_ms = blocked.describe_wait(number, reason), blocked.delay_ms(number)
+            number = ending.claimed.reason.lock_waits + 1
+            reason, delay_ms = describe_lock_wait(number, reason), blocked.delay_ms(number)
             is_endless = kind is VerdictKind.LOCKED and number > blocked.MAX_WAITS
             if is_endless or job.open_intent >= OpenIntent.REPORTED:
                 kind = VerdictKind.FAILED
@@ -186,37 +196,35 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
     return Verdict(kind, storable_text(reason), delay_ms=delay_ms)
 
 
-def apply_rule(job: JobRecord, now: int, verdict: Verdict, max_attempts: int) -> JobRecord:
-    """Return the job after the rule for a verdict of its latest attempt."""
+def apply_rule(
+    job: JobRecord, now: int, verdict: Verdict, lease: Lease, max_attempts: int
+) -> JobRecord:
+    """Return the job after the rule for a verdict of the attempt that holds `lease`."""
     rule = RULES[verdict.kind]
     if rule.state == "done":
-        return transitions.complete(transitions.count(job), now)
+        return transitions.complete(transitions.count(job), lease, now)
     job = transitions.revive(job)
     job = transitions.count(job) if rule.is_counted else transitions.uncount(job)
     if rule.state == "running":
         return job._replace(due=0)  # its claim may have stored the backoff for a crash
 
-    job = transitions.release(job)
+    job = transitions.release(job, lease)
     can_try_again = job.attempts < max_attempts and job.open_intent < OpenIntent.REPORTED
     if rule.state == "given up" or (rule.is_counted and not can_try_again):
-        return transitions.give_up(job, now, verdict.reason)
+        return transitions.give_up(job, now, decode_reason(verdict.reason))
     backoff_ms = transitions.backoff_ms(job.attempts) if rule.is_counted else 0
     delay_ms = max(backoff_ms, rule.delay_ms, verdict.delay_ms)
     due = now + delay_ms if delay_ms else 0
     return job._replace(state=rule.state, due=due, reason=_reason_after(job, verdict))
 
 
-def _reason_after(job: JobRecord, verdict: Verdict) -> str | None:
+def _reason_after(job: JobRecord, verdict: Verdict) -> Reason:
     """Return the reason to store. Most requeues keep that of the latest failure."""
     is_wait = verdict.kind in (VerdictKind.TIMED_OUT_IN_OUTAGE, *LOCK_WAITS)
     if RULES[verdict.kind].event != "requeued" or is_wait:
-        return verdict.reason
-    has_waited = _was_held_up(job) or blocked.is_blocked(job.reason)
-    return None if has_waited and verdict.kind is VerdictKind.POSTPONED else job.reason
-
-
-def _was_held_up(job: JobRecord) -> bool:
-    return (job.reason or "").startswith(HELD_UP_REASON)
+        return decode_reason(verdict.reason)
+    has_waited = job.reason.kind in (ReasonKind.HELD_UP, ReasonKind.BLOCKED)
+    return NO_REASON if has_waited and verdict.kind is VerdictKind.POSTPONED else job.reason
 
 
 def _has_lost_output(ending: Ending, evidence: Evidence) -> bool:

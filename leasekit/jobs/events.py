@@ -12,7 +12,7 @@ from leasekit.events.model import (
     NewEvent,
     start_event,
 )
-from leasekit.jobs.transitions import JobRecord
+from leasekit.jobs.transitions import AttemptState, JobRecord
 from leases import LeaseRow
 
 FINAL_KINDS: Final[dict[str, JobKind]] = {"given up": "given_up", "unknown": "unknown"}
@@ -26,15 +26,16 @@ def claim_event(old: JobRecord, new: JobRecord, now: int) -> NewEvent:
     event = start_event(old.lease, new.lease, now)
     if event.kind == "taken_over":
         return event
-    if old.worker is not None:  # `reconcile` or a hold has ended the lease of an unfinished attempt
-        worker = old.worker or "a worker"  # which may be UNCOUNTED
+    if old.attempt is not AttemptState.ENDED:  # `reconcile` or a hold has ended its lease
+        worker = old.worker or "a worker"
         return event.with_kind("taken_over", f"from {worker}, whose lease had ended")
     return event if new.attempts == 1 else event.with_kind("started", f"attempt {new.attempts}")
 
 
 def final_event(job: JobRecord) -> NewEvent:
     """Return the event for a job that this process gave up or made unknown."""
-    return NewEvent(job.name, job.epoch, worker_id(), FINAL_KINDS[job.state], job.reason or "")
+    detail = job.reason.text or ""
+    return NewEvent(job.name, job.epoch, worker_id(), FINAL_KINDS[job.state], detail)
 
 
 def describe_cancel(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Final, TypeVar
+from itertools import chain
+from typing import Any, Final, TypeVar
 
-from leasekit.backends.base import MAX_CONFLICTS, Query, Row, Session, Transaction, Values
-from leasekit.errors import TransactionConflict
+from leasekit.backends import retry
+from leasekit.backends.base import Query, Row, Session, Transaction, Values
 from leasekit.events.model import ENDING_KINDS, NewEvent
 from leasekit.events.recorder import Recorder
 from leasekit.jobs import schema, sql
 from leasekit.jobs.outcomes import NO_RESULT, JobResult
-from leasekit.jobs.transitions import JobRecord
+from leasekit.jobs.reasons import decode_reason
+from leasekit.jobs.transitions import AttemptState, JobRecord
+from leasekit.lease import statements
 from leases import LeaseRow, SinkRow
 
+_ATTEMPT_STATES: Final = {None: AttemptState.ENDED, schema.UNCOUNTED_OWNER: AttemptState.UNCOUNTED}
 _JOB_QUERIES: Final = [
     f"{{frequent}} {template}"
     for template in (sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK, sql.GET_OPEN_INTENT)
@@ -26,13 +29,14 @@ _Result = TypeVar("_Result")
 def transact(
     session: Session, queries: list[Query], apply: Callable[[Transaction], _Result]
 ) -> _Result:
-    """Run `queries` and `apply` in one transaction, and start again after a conflict."""
-    queries = [*queries, (schema.GET_VERSION, {})]  # a later release can migrate at any time
-    for _ in range(MAX_CONFLICTS):
-        with suppress(TransactionConflict), session.transaction(*queries) as transaction:
-            schema.check_version(transaction.results.pop()[0][0])
-            return apply(transaction)
-    raise TransactionConflict
+    """Like `retry.transact`, but check the queue's version, which can change at any time."""
+
+    def check_and_apply(transaction: Transaction) -> _Result:
+        ((version,),) = transaction.results.pop()
+        schema.check_version(version)
+        return apply(transaction)
+
+    return retry.transact(session, [*queries, (schema.GET_VERSION, {})], check_and_apply)
 
 
 def job_queries(name: str) -> list[Query]:
@@ -43,39 +47,39 @@ def job_queries(name: str) -> list[Query]:
 def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
     """Combine the results of one or more calls of `job_queries` as a LEFT JOIN would."""
     nulls = [(None, None, None, None)]
-    count = len(_JOB_QUERIES)
-    groups = (results[start : start + count] for start in range(0, len(results), count))
-    return [
-        parse_job((*job[0], *(lease or nulls)[0], *(sink or nulls)[0], *intent[0])) if job else None
-        for job, lease, sink, intent in groups
-    ]
+    groups = zip(*[iter(results)] * len(_JOB_QUERIES), strict=True)
+    jobs: list[JobRecord | None] = []
+    for job, lease, sink, intent in groups:
+        columns = chain(*job, *(lease or nulls), *(sink or nulls), *intent)
+        jobs.append(parse_job(columns)[0] if job else None)
+    return jobs
 
 
-def parse_job(row: Row) -> JobRecord:
-    """Parse the columns of a job, its lease and its sink row, followed by its `open_intent`."""
-    name, state, due, attempts, epoch, worker, staging_dir, reason, ready_at = row[:9]
-    lease, sink = parse_lease_and_sink(name, row)
-    return JobRecord(
+def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
+    """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
+    name, state, due, attempts, epoch, owner, place, reason, ready_at, *rest = row
+    holder, lease_epoch, deadline, result, fence, sink_epoch, seq, value, intent, *rest = rest
+    job = JobRecord(
         name,
         state,
         due,
         attempts,
         epoch,
-        worker,
-        staging_dir,
-        reason,
-        lease,
-        sink,
+        _ATTEMPT_STATES.get(owner, AttemptState.COUNTED),
+        owner or None,
+        place,
+        decode_reason(reason),
+        LeaseRow(name, holder or "", lease_epoch or 0, deadline or 0, result),  # NULL if missing
+        SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value),
         ready_at,
-        row[-1],
+        intent,
     )
+    return job, rest
 
 
-def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:
-    """Parse that part of a row for `parse_job`. The columns of a missing row are NULL."""
-    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value = row[9:17]
-    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
-    return lease, SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value)
+def stored_owner(job: JobRecord) -> str | None:
+    """Return the column `owner`, which encodes the state of the latest attempt."""
+    return schema.UNCOUNTED_OWNER if job.attempt is AttemptState.UNCOUNTED else job.worker
 
 
 class Changes:
@@ -90,8 +94,8 @@ class Changes:
         self._jobs: list[Values] = []
         self._attempts: list[Values] = []
         self._unchanged: list[Values] = []
-        self._sinks: list[Values] = []
-        self._leases: list[Values] = []
+        self._sinks: list[tuple[SinkRow, SinkRow]] = []
+        self._leases: list[tuple[LeaseRow, LeaseRow]] = []
 
     def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
         """Update the rows that differ, provided that the job and its lease still match `old`.
@@ -100,8 +104,8 @@ class Changes:
         """
         if new == old:
             return
-        reason = new.reason and self._transaction.make_storable(new.reason)
-        attempt = new.attempts, new.epoch, new.worker, new.staging_dir, reason
+        reason = new.reason.text and self._transaction.make_storable(new.reason.text)
+        attempt = new.attempts, new.epoch, stored_owner(new), new.staging_dir, reason
         expected = old.name, old.state, old.epoch, old.attempts
         indexed = new.state, new.due, new.ready_at
         if indexed == (old.state, old.due, old.ready_at):
@@ -113,18 +117,8 @@ class Changes:
             self._unchanged.append(
                 (old.name, old.lease.epoch, old.lease.deadline, int(old.open_intent))
             )
-        if new.sink != old.sink:
-            self.replace_sink(old.sink, new.sink)
-        if new.lease != old.lease:
-            self.replace_lease(old.lease, new.lease)
-
-    def replace_sink(self, old: SinkRow, new: SinkRow) -> None:
-        """Update or insert a row of the sink."""
-        self._sinks.append((*new, old.fence, old.epoch, old.seq))
-
-    def replace_lease(self, old: LeaseRow, new: LeaseRow) -> None:
-        """Update or insert a row of the lease table."""
-        self._leases.append((*new, old.epoch, old.deadline))
+        self._sinks.append((old.sink, new.sink))
+        self._leases.append((old.lease, new.lease))
 
     def add_events(self, events: Iterable[NewEvent], *, may_repeat: bool = False) -> None:
         """Record events. With `may_repeat`, skip the end of an attempt that already has one."""
@@ -138,11 +132,10 @@ class Changes:
             (sql.UPDATE_JOB, self._jobs),
             (sql.UPDATE_ATTEMPT, self._attempts),
             (sql.REQUIRE_UNCHANGED, self._unchanged),
-            (sql.SWAP_SINK, self._sinks),
-            (sql.SWAP_LEASE, self._leases),
         ):
             if rows:
                 self._transaction.update_rows(update, rows)
+        statements.save(self._transaction, self._leases, self._sinks, statements.SWAP_JOB_LEASE)
         for event in self._endings:
             self._recorder.add_ending(self._transaction, event)
         self._recorder.add(self._transaction, self._events)

@@ -47,6 +47,9 @@ VERSION_TABLE: Final = "leases_schema"
 GENERATION_TABLE: Final = "leases_generation"
 EFFECT_TABLE: Final = "leases_effect"
 DEFAULT_QUEUE: Final = "default"
+# A job's `owner` while its attempt is running but not counted. Otherwise that column names the
+# worker until the outcome is recorded, and is then NULL, which is all that version 0.20.0 tests.
+UNCOUNTED_OWNER: Final = ""
 
 LIST_TABLES: Final = f"""
 SELECT name FROM {{tables}} WHERE name IN (

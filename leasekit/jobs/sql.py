@@ -1,7 +1,8 @@
 """The SQL for jobs. `leasekit.backends.base.Dialect` explains the placeholders.
 
 A job's lease records which worker runs it, and the lease's result records its completion. The
-`leases_queue` table, which `leasekit.jobs.schema` defines, stores the rest.
+`leases_queue` table, which `leasekit.jobs.schema` defines, stores the rest. The statements that
+change a lease or a sink row are in `leasekit.lease.statements`.
 
 The queries of read-only commands say `FROM leases_queue AS job`, which `schema.for_version`
 rewrites for a database that has not been migrated.
@@ -20,8 +21,11 @@ from leasekit.events.model import (
     STOPPED_DETAIL,
 )
 from leasekit.events.sql import INSERT_EVENT, has_name
-from leasekit.jobs.schema import EFFECT_TABLE, VERSION
-from leasekit.jobs.transitions import UNCOUNTED, WORKER_DIED_REASON, OpenIntent
+from leasekit.jobs.reasons import WORKER_DIED
+from leasekit.jobs.schema import EFFECT_TABLE, UNCOUNTED_OWNER, VERSION
+from leasekit.jobs.transitions import OpenIntent
+from leasekit.lease import statements
+from leasekit.lease.statements import FROM_FORGOTTEN, FROM_OPEN_INTENTS, FROM_RESET, IS_IN_USE
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 # False once a later release has migrated the queue.
@@ -32,12 +36,8 @@ _IS_SUPPORTED: Final = _IS_SUPPORTED_IN_SCHEMA.format(schema="")
 
 # ---- Intents that keep a name from finishing; see `leasekit.effects`
 
-_FROM_OPEN_INTENTS: Final = """
-FROM leases_effect AS intent INDEXED BY leases_effect_open
-WHERE intent.state = 'open' AND may_repeat = 0
-"""
 _HAS_NO_CALL: Final = "(first_open_attempt > attempt)"  # as `Effect.lacks_call`, for an open step
-_INTENTS_OF: Final = f"{_FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
+_INTENTS_OF: Final = f"{FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
 # An OpenIntent.
 _OPEN_INTENT_OF: Final = f"""
 SELECT coalesce(max(CASE WHEN {_HAS_NO_CALL} THEN {OpenIntent.OWED.value} WHEN EXISTS (
@@ -48,7 +48,7 @@ SELECT coalesce(max(CASE WHEN {_HAS_NO_CALL} THEN {OpenIntent.OWED.value} WHEN E
 HAS_EARLIER_INTENT: Final = f"SELECT 1 {_INTENTS_OF} {{name}} AND intent.epoch < {{epoch}} LIMIT 1"
 GET_OPEN_INTENT: Final = f"{_OPEN_INTENT_OF} {{name}}"
 _LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt, intent.result_error"
-LIST_OPEN_INTENTS: Final = f"{_LIST_INTENTS} {_FROM_OPEN_INTENTS} ORDER BY intent.name, step"
+LIST_OPEN_INTENTS: Final = f"{_LIST_INTENTS} {FROM_OPEN_INTENTS} ORDER BY intent.name, step"
 LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {_INTENTS_OF} {{name}} ORDER BY step"
 
 # ---- Reading one job
@@ -138,34 +138,6 @@ FROM ({{rows}}) AS old (name, old_epoch, old_deadline, open_intent)
 WHERE job.name = old.name AND {_LEASE_AND_INTENT} = (old_epoch, old_deadline, open_intent)
 """,
 )
-_OR_UPDATE_LEASE: Final = f"""
-ON CONFLICT (resource) DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch,
-deadline = excluded.deadline, result = excluded.result
-WHERE lease.result IS NULL
-AND (excluded.result IS NULL OR NOT EXISTS (SELECT 1 {_INTENTS_OF} lease.resource))
-AND (lease.epoch, lease.deadline) =
-"""
-SWAP_LEASE: Final = RowUpdate(
-    one=f"INSERT INTO lease VALUES (?, ?, ?, ?, ?) {_OR_UPDATE_LEASE} (?, ?)",
-    many=f"""
-WITH new (resource, owner, epoch, deadline, result, old_epoch, old_deadline) AS ({{rows}})
-INSERT INTO lease SELECT resource, owner, epoch, deadline, result FROM new {_OR_UPDATE_LEASE}
-(SELECT old_epoch, old_deadline FROM new WHERE new.resource = lease.resource)
-""",
-)
-_OR_UPDATE_SINK: Final = """
-ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch,
-seq = excluded.seq, value = excluded.value
-WHERE (sink.fence, sink.epoch, sink.seq) =
-"""
-SWAP_SINK: Final = RowUpdate(
-    one=f"INSERT INTO sink VALUES (?, ?, ?, ?, ?) {_OR_UPDATE_SINK} (?, ?, ?)",
-    many=f"""
-WITH new (resource, fence, epoch, seq, value, old_fence, old_epoch, old_seq) AS ({{rows}})
-INSERT INTO sink SELECT resource, fence, epoch, seq, value FROM new {_OR_UPDATE_SINK}
-(SELECT old_fence, old_epoch, old_seq FROM new WHERE new.resource = sink.resource)
-""",
-)
 
 # ---- Finding work
 #
@@ -184,10 +156,11 @@ _IS_FREE: Final = """coalesce((
     SELECT deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL
     FROM lease WHERE resource = name
 ), TRUE)"""
+# For a free job: its latest attempt is counted but has no outcome, or a claim has found it so.
+_HAS_CRASHED: Final = f"(owner <> '{UNCOUNTED_OWNER}' OR reason = '{WORKER_DIED.text}')"
 # The parameters are those of an `Admission`. A job without attempts left is claimed to give it up.
 _IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR attempts < CASE
-    WHEN owner <> '{UNCOUNTED}' OR reason = '{WORKER_DIED_REASON}' THEN {{crashed_attempts_below}}
-    ELSE {{attempts_below}}
+    WHEN {_HAS_CRASHED} THEN {{crashed_attempts_below}} ELSE {{attempts_below}}
 END)"""
 PROMOTE: Final = f"""
 UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
@@ -265,8 +238,7 @@ SELECT resource FROM lease WHERE resource > {{after}} AND {_WAS_COMPLETED_IN_RAN
 ORDER BY resource LIMIT 10000
 """
 # One statement alone decides which names to forget, and gives them the new `generation`. On
-# PostgreSQL each statement has its own snapshot, so those of FORGET could decide differently. The
-# epoch and the fence remain, so that no epoch is granted twice.
+# PostgreSQL each statement has its own snapshot, so those of FORGET could decide differently.
 _NEW_GENERATION: Final = f"""
 INSERT INTO leases_generation SELECT {{each_name}}, {{generation}} {{from_names}}
 WHERE NOT EXISTS (SELECT 1 {_INTENTS_OF} {{each_name}})
@@ -288,20 +260,11 @@ MARK_COMPLETED_IN_RANGE: Final = f"""
 AND EXISTS (SELECT 1 FROM lease WHERE resource = {{each_name}} AND {_WAS_COMPLETED_IN_RANGE})
 {_OR_UPDATE_GENERATION}
 """
-_FROM_FORGOTTEN: Final = (
-    "FROM leases_generation WHERE name {in_names} AND generation = {generation}"
-)
-_IS_FORGOTTEN: Final = f"IN (SELECT name {_FROM_FORGOTTEN})"
+_IS_FORGOTTEN: Final = f"IN (SELECT name {FROM_FORGOTTEN})"
 FORGET: Final = (
-    f"""
-UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource {_IS_FORGOTTEN}
-AND EXISTS (SELECT 1 FROM lease WHERE lease.resource = sink.resource AND result IS NOT NULL)
-""",
+    statements.FORGET_VALUES,
     f"DELETE FROM leases_queue WHERE name {_IS_FORGOTTEN}",
-    f"""
-UPDATE lease SET owner = '', deadline = 0, result = NULL
-WHERE resource {_IS_FORGOTTEN} AND result IS NOT NULL
-""",
+    statements.FORGET_RESULTS,
     # A resolved step keeps its attempt number, or the same `resolve` would apply to the next job.
     f"DELETE FROM leases_effect WHERE name {_IS_FORGOTTEN} AND was_resolved = 0",
     f"""
@@ -309,30 +272,26 @@ UPDATE leases_effect SET state = 'forgotten', call_id = '', result_error = NULL,
 WHERE name {_IS_FORGOTTEN}
 """,
 )
-LIST_FORGOTTEN: Final = f"SELECT name {_FROM_FORGOTTEN}"
+LIST_FORGOTTEN: Final = f"SELECT name {FROM_FORGOTTEN}"
 RECORD_FORGOTTEN: Final = f"""
-{INSERT_EVENT} SELECT {{now}}, name, {NO_EPOCH}, {{worker}}, 'forgotten', '' {_FROM_FORGOTTEN}
+{INSERT_EVENT} SELECT {{now}}, name, {NO_EPOCH}, {{worker}}, 'forgotten', '' {FROM_FORGOTTEN}
 """
 
 # ---- `leasekit.testing.reset`, which forgets every name in any state
 
-_FROM_RESET: Final = "FROM leases_generation WHERE generation = {generation}"
-_IS_IN_USE: Final = "(owner <> '' OR result IS NOT NULL)"
 RESET: Final = (
     f"""
 INSERT INTO leases_generation SELECT name, {{generation}} FROM (
-    SELECT name FROM leases_queue UNION SELECT resource FROM lease WHERE {_IS_IN_USE}
+    SELECT name FROM leases_queue UNION SELECT resource FROM lease WHERE {IS_IN_USE}
 ) AS used
 WHERE substr(name, 1, {len(FILE_SCHEME)}) <> '{FILE_SCHEME}' {_OR_UPDATE_GENERATION}
 """,
     "DELETE FROM leases_queue",
-    f"""
-UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource IN (SELECT name {_FROM_RESET})
-""",
-    f"UPDATE lease SET owner = '', deadline = 0, result = NULL WHERE {_IS_IN_USE}",
+    statements.RESET_VALUES,
+    statements.RESET_LEASES,
     "DELETE FROM leases_effect",
 )
-RECORD_RESET: Final = RECORD_FORGOTTEN.replace(_FROM_FORGOTTEN, _FROM_RESET)
+RECORD_RESET: Final = RECORD_FORGOTTEN.replace(FROM_FORGOTTEN, FROM_RESET)
 
 # ---- Operation IDs. A name that was never forgotten has the empty generation.
 
@@ -363,7 +322,7 @@ effect.epoch, call_id, effect.result_error, effect.result
 # would read every step.
 GET_STEP: Final = f"""
 {{frequent}}
-SELECT job.name, job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
+SELECT job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
     {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}} AND NOT {_HAS_NO_CALL}),
     {_EFFECT_COLUMNS}
@@ -401,7 +360,6 @@ CLEAR_REPEATABLE_STEPS: Final = f"""
 UPDATE leases_effect AS effect SET state = 'cleared'
 WHERE name = {{name}} AND {_LACKS_RESULT} AND may_repeat = 1
 """
-COMPLETE_LEASE: Final = "UPDATE lease SET result = {result} WHERE resource = {name}"
 
 # ---- Changing a step in one statement of PostgreSQL; see `leasekit.effects.swap`
 
@@ -471,7 +429,7 @@ SELECT queue, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DON
 """
 _JOB_STATUS: Final = f"""
 SELECT name, {_SHOWN_STATE}, attempts, due,
-    CASE WHEN job.owner = '{UNCOUNTED}' THEN lease.owner ELSE job.owner END,
+    CASE WHEN job.owner = '{UNCOUNTED_OWNER}' THEN lease.owner ELSE job.owner END,
     reason, queue, priority, lease.owner, deadline, {_DUE_SINCE}
 {_FROM_JOBS}
 """
@@ -497,7 +455,7 @@ STATUS_OF_LEASE: Final = (
     f"{_HOLD_STATUS} WHERE resource = {{name}} AND (deadline > {{now}} OR result IS NOT NULL)"
 )
 STATUS_OF_UNKNOWN_HOLDS: Final = f"""
-{_HOLD_STATUS} WHERE NOT {_IS_HELD} AND resource IN (SELECT intent.name {_FROM_OPEN_INTENTS})
+{_HOLD_STATUS} WHERE NOT {_IS_HELD} AND resource IN (SELECT intent.name {FROM_OPEN_INTENTS})
 """
 STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
 IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"

@@ -20,7 +20,7 @@ from leasekit.errors import EffectResultUnavailable, TransactionConflict
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.events.recorder import recorder_for
-from leasekit.jobs import schema, sql, transitions
+from leasekit.jobs import schema, sql
 from leasekit.jobs.admission import Admission
 from leasekit.jobs.claims import (
     ADMIT_ALL,
@@ -36,7 +36,9 @@ from leasekit.jobs.events import Describe, cancel_event
 from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
 from leasekit.jobs.outcomes import NO_RESULT, Verdict, VerdictKind
 from leasekit.jobs.rows import Changes, job_queries, join_jobs, transact
-from leasekit.jobs.transitions import JobRecord, Transition
+from leasekit.jobs.search import Search, SearchAction
+from leasekit.jobs.transitions import AttemptState, JobRecord, Transition
+from leasekit.lease import rules, statements
 from leases import LARGEST, LeaseRow, SinkRow
 
 
@@ -54,7 +56,7 @@ class QueueStep(NamedTuple):
     claims: Sequence[Claim] = ()
     given_up: Sequence[JobRecord] = ()  # had no attempts left; some may be in the state unknown
     has_more: bool = False  # whether the next call may find jobs that this one did not reach
-    expired: frozenset[LeaseRow] = frozenset()  # the leases that the next call may take over
+    search: Search = Search()  # where that call continues
 
 
 class QueueState(NamedTuple):
@@ -78,10 +80,7 @@ class JobStore:
     def __init__(self, session: Session) -> None:
         self.session = session
         self.pending: QueueStep | None = None
-        self._due_by: int | None = None  # set while delayed jobs are being promoted
-        self._excluded_count = 0  # of the jobs that the previous step found
-        self._refused: set[str] = set()  # the jobs for which the caller last made room
-        self._expired: frozenset[LeaseRow] = frozenset()  # of the latest step that was committed
+        self._search = Search()
         schema.migrate_once(session)
         self._recorder = recorder_for(session)
 
@@ -98,7 +97,7 @@ class JobStore:
         if recovered := self._recover_pending():
             return recovered._replace(decisions=self.complete(endings), has_more=True)
         step = self._commit_step(endings, request)
-        self._expired = step.expired
+        self._search = step.search
         return step
 
     def _commit_step(self, endings: Sequence[Ending], request: ClaimRequest) -> QueueStep:
@@ -125,9 +124,10 @@ class JobStore:
 
     def _next_jobs(self, template: str, request: ClaimRequest, admission: Admission) -> list[Query]:
         """Return a query for each queue, which finds its next jobs that `admission` admits."""
-        parameters = {"grace_ms": request.grace_ms, "due_by": self._due_by, **admission._asdict()}
+        search = self._search
+        parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **admission._asdict()}
         # With the limit as a parameter, a server could not reuse its plan.
-        template = template.replace("{count}", str(request.slots + self._excluded_count))
+        template = template.replace("{count}", str(request.slots + search.skipped_count))
         return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
 
     def _make_room(self, request: ClaimRequest) -> Admission | None:
@@ -140,7 +140,7 @@ class JobStore:
         ]
         if not refused:
             return None
-        self._refused = {job.name for job in refused}
+        self._search = self._search._replace(refused=frozenset(job.name for job in refused))
         return reduce(Admission.beside, refused, request.admission)
 
     def _step(
@@ -154,35 +154,29 @@ class JobStore:
         """Apply the endings to `jobs`, and claim from those that the first queries have locked."""
         self.pending = None  # from a transaction that ended in a conflict
         found = transaction.results[: len(request.queues)]
-        candidates = take_turns(request, found, self._refused)
+        candidates = take_turns(request, found, self._search.refused)
         changes = Changes(transaction, self._recorder)
         decisions = _decide_all(transaction, changes, endings, jobs)
 
-        if any(candidate.job.due for candidate in candidates):
-            # The next step ignores jobs that become due later, or a steady stream of delayed jobs
-            # would prevent all claims.
-            self._due_by = transaction.now
+        search = self._search.advance(
+            [each.job for each in candidates],
+            transaction.now,
+            has_standbys=transaction.has_standbys,
+        )
+        if search.action is not SearchAction.CLAIM:
             changes.save()
-            for queue, _ in request.queues:
-                transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": self._due_by})
-            return QueueStep(decisions, has_more=True)
+            if search.action is SearchAction.PROMOTE:
+                for queue, _ in request.queues:
+                    transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": search.due_by})
+            return QueueStep(decisions, has_more=True, search=search)
 
-        if transaction.has_standbys:
-            # While the standbys are away, no holder can renew, but reads succeed and a takeover
-            # would be stored. A commit without it first shows whether there is such an outage.
-            expired = frozenset(job.lease for job, *_ in candidates if job.lease.deadline)
-            if not expired <= self._expired:
-                changes.save()
-                return QueueStep(decisions, has_more=True, expired=expired)
-        self._due_by = None  # only now, or the two kinds of step could alternate without a claim
-
-        claims, given_up, excluded_count = claim_batch(changes, candidates, request, started_ms)
+        claims, given_up, skipped_count = claim_batch(changes, candidates, request, started_ms)
         claims = with_long_payloads(transaction, claims, candidates)
         changes.save()
-        has_more = max(map(len, found)) == request.slots + self._excluded_count
-        has_more |= len(candidates) > len(claims) + len(given_up) + excluded_count
-        self._excluded_count = excluded_count
-        self.pending = QueueStep(decisions, claims, given_up, has_more)
+        has_more = max(map(len, found)) == request.slots + search.skipped_count
+        has_more |= len(candidates) > len(claims) + len(given_up) + skipped_count
+        search = search._replace(skipped_count=skipped_count)
+        self.pending = QueueStep(decisions, claims, given_up, has_more, search)
         return self.pending
 
     def _recover_pending(self) -> QueueStep | None:
@@ -260,20 +254,17 @@ class JobStore:
         def apply(transaction: Transaction) -> tuple[LeaseRow | None, NewEvent | None]:
             _, lease_rows, sink_rows, _ = transaction.results
             (job,) = join_jobs(transaction.results)  # it may have been added in the meantime
-            if not lease_rows or (job and job.worker is not None):
+            if not lease_rows or (job and job.attempt is not AttemptState.ENDED):
                 return None, None
             lease = LeaseRow(name, *lease_rows[0])
             # An expired lease is revoked too, because its holder may only be paused.
             if lease.result is not None or lease.deadline == 0:
                 return lease, None
             sink = SinkRow(name, *sink_rows[0]) if sink_rows else SinkRow(name, 0, 0, 0, None)
-            new_lease, new_sink = transitions.revoke(lease, sink)
-            changes = Changes(transaction, self._recorder)
-            changes.replace_sink(sink, new_sink)
-            changes.replace_lease(lease, new_lease)
+            new_lease, new_sink = rules.revoke(lease, sink)
+            statements.save(transaction, [(lease, new_lease)], [(sink, new_sink)])
             event = cancel_event(lease)
-            changes.add_events([event])
-            changes.save()
+            self._recorder.add(transaction, [event])
             return new_lease, event
 
         stored, event = transact(self.session, job_queries(name), apply)
@@ -309,12 +300,12 @@ class JobStore:
             forgotten[:] = (name for (name,) in rows)
 
         worker = worker_id()
-        statements = [
+        steps = [
             sql.MARK_COMPLETED_IN_RANGE if deadlines_ms else sql.MARK_FINISHED,
             *sql.FORGET,
         ]
         if self._recorder.is_enabled:
-            statements.append(sql.RECORD_FORGOTTEN)
+            steps.append(sql.RECORD_FORGOTTEN)
         earliest, latest = deadlines_ms or (None, None)
         parameters: Parameters = {
             "generation": schema.random_id(),
@@ -323,7 +314,7 @@ class JobStore:
             "latest": latest,
         }
         check = sql.LIST_FORGOTTEN, select_forgotten
-        self.session.execute_for_names(BulkChange(names, statements, parameters, check))
+        self.session.execute_for_names(BulkChange(names, steps, parameters, check))
         for name in forgotten:
             log_event(NewEvent(name, NO_EPOCH, worker, "forgotten"))
         return len(forgotten)

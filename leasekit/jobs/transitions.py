@@ -8,11 +8,12 @@ an attempt ends. All times are in milliseconds.
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 from typing import Final, NamedTuple
 
-from leasekit.lease.client import CANCEL_OWNER, is_same_grant, result_of
-from leases import LARGEST, Lease, LeaseRow, SinkRow, next_epoch
+from leasekit.jobs.reasons import NO_REASON, WORKER_DIED, Reason, ReasonKind, decode_reason
+from leasekit.lease import rules
+from leases import Lease, LeaseRow, SinkRow
 
 FIRST_BACKOFF_MS: Final = 1000
 BACKOFF_FACTOR: Final = 4
@@ -20,11 +21,15 @@ MAX_BACKOFF_MS: Final = 3_600_000
 MAX_BACKOFF_EXPONENT: Final = 8  # already exceeds the maximum; avoids computing a huge power
 OPEN_INTENT_REASON: Final = "it returned while the outcome of an effect was unknown"
 FENCED_REASON: Final = "another client raised its fence in the sink"
-WORKER_DIED_REASON: Final = "its worker died"
-NO_ATTEMPTS_REASON: Final = "it has no attempts left"
-# In place of the worker of an attempt that was uncounted early. Version 0.20.0 takes any value but
-# NULL for a running attempt.
-UNCOUNTED: Final = ""
+NO_ATTEMPTS: Final = Reason("it has no attempts left")
+
+
+class AttemptState(Enum):
+    """The state of a job's latest attempt."""
+
+    ENDED = auto()  # its outcome is recorded, or there has been no attempt
+    COUNTED = auto()  # it has no outcome yet, and is included in `attempts`
+    UNCOUNTED = auto()  # it has no outcome yet, but is excluded because its worker may be killed
 
 
 class OpenIntent(IntEnum):
@@ -43,11 +48,12 @@ class JobRecord(NamedTuple):
     name: str
     state: str  # "open", "done", "given up", "cancelled" or "unknown"
     due: int  # earliest time of the next attempt, or 0 if the job is ready
-    attempts: int  # including a running one, unless its worker is UNCOUNTED
+    attempts: int
     epoch: int  # the initial epoch of the latest attempt, or 0
-    worker: str | None  # runs the latest attempt; None once its outcome is recorded
+    attempt: AttemptState
+    worker: str | None  # runs the latest attempt; None unless that is COUNTED
     staging_dir: str | None  # where that attempt writes its output file
-    reason: str | None  # the latest failure
+    reason: Reason
     lease: LeaseRow  # has epoch 0 if there is no row
     sink: SinkRow  # has fence 0 if there is no row
     ready_at: int = 0  # when a ready job became due; orders the jobs of one priority
@@ -55,18 +61,22 @@ class JobRecord(NamedTuple):
 
     def is_held_by(self, lease: Lease) -> bool:
         """Return whether `lease` is the job's latest lease. It may have expired."""
-        return is_same_grant(self.lease, lease)
+        return rules.is_same_grant(self.lease, lease)
+
+    def awaits_outcome(self) -> bool:
+        """Return whether the job is open, and its latest attempt has no recorded outcome."""
+        return self.state == "open" and self.attempt is not AttemptState.ENDED
 
     def is_running_under(self, lease: Lease) -> bool:
         """Return whether the attempt that holds `lease` is current and has no recorded outcome."""
-        return self.worker is not None and self.is_open() and self.is_held_by(lease)
+        return self.awaits_outcome() and rules.is_current(self.lease, lease)
 
     def was_presumed_dead(self) -> bool:
         """Return whether a claim ended the latest attempt, whose lease has not been released.
 
         The job is then given up, or is open again because `reopen` followed.
         """
-        was_reopened = self.state == "open" and self.reason == WORKER_DIED_REASON
+        was_reopened = self.state == "open" and self.reason.kind is ReasonKind.WORKER_DIED
         return self.state == "given up" or was_reopened
 
     def has_orphaned_lease(self, lease: Lease) -> bool:
@@ -76,7 +86,7 @@ class JobRecord(NamedTuple):
         complete it: a `hold` in the same process looks the same until it has sealed the sink.
         """
         return (
-            self.worker in (lease.owner, UNCOUNTED)
+            (self.worker == lease.owner or self.attempt is AttemptState.UNCOUNTED)
             and self.lease.owner == lease.owner
             and self.is_open()
             and self.lease.epoch == lease.epoch + 1
@@ -87,7 +97,7 @@ class JobRecord(NamedTuple):
         """Return why the latest attempt cannot succeed, or the empty string if it can."""
         if self.open_intent:
             return OPEN_INTENT_REASON
-        return FENCED_REASON if self.sink.fence > self.lease.epoch else ""
+        return FENCED_REASON if rules.is_fenced_off(self.lease, self.sink) else ""
 
     def is_done(self) -> bool:
         """Return whether the job is completed. `hold` records that in the lease table only."""
@@ -110,60 +120,64 @@ def claim(
     ttl_ms: int,
     staging_dir: str | None = None,
 ) -> JobRecord:
-    """Count an attempt, lease the job and seal the sink, unless the job must not run again."""
+    """Count an attempt, lease the job and seal the sink, unless the job must not run again.
+
+    Return `job` itself if another worker holds it.
+    """
     if job.is_done():
         return _set_state(job, "done")
-    if _was_ended_by_reconcile(job):
-        job = uncount(job)
-    has_crashed = job.worker not in (None, UNCOUNTED) and job.attempts > 0
-    reason = WORKER_DIED_REASON if has_crashed else job.reason
+    if job.worker == job.lease.owner and job.lease.deadline == 0:
+        job = uncount(job)  # `reconcile` zeroes the deadline, whereas a crash lets it pass
+    has_crashed = job.attempt is AttemptState.COUNTED and job.attempts > 0
+    reason = WORKER_DIED if has_crashed else job.reason
     if job.attempts >= max_attempts or (has_crashed and job.open_intent == OpenIntent.BYPASSED):
         # The worker may only be stalled. `cancel` then needs to find its staging directory, and
         # its attempt must not be uncounted twice.
-        return give_up(job, now, reason or NO_ATTEMPTS_REASON)._replace(
-            staging_dir=job.staging_dir, worker=UNCOUNTED if job.worker == UNCOUNTED else None
-        )
+        attempt = AttemptState.ENDED if job.attempt is AttemptState.COUNTED else job.attempt
+        given_up = give_up(job, now, reason if reason.text else NO_ATTEMPTS)
+        return given_up._replace(attempt=attempt, staging_dir=job.staging_dir)
     try:
-        epoch = next_epoch(job.name, job.lease.epoch, job.sink.fence)
+        granted = rules.grant(job.lease, job.sink, worker, now, ttl_ms)
     except OverflowError as error:
-        return give_up(job, now, str(error))
+        return give_up(job, now, decode_reason(str(error)))
+    if granted is None:
+        return job
+    lease, sink = granted
     attempts = job.attempts + 1
     # Store the backoff now, in case the job kills its worker. The lease itself covers a short one.
     delay_ms = backoff_ms(attempts)
-    sink = job.sink
     return JobRecord(  # here and in `complete`, which run for every job, `_replace` is too slow
         name=job.name,
         state=job.state,
         due=now + delay_ms if delay_ms > ttl_ms else job.due,
         attempts=attempts,
-        epoch=epoch,
+        epoch=lease.epoch,
+        attempt=AttemptState.COUNTED,
         worker=worker,
         staging_dir=staging_dir,
         reason=reason,
-        lease=LeaseRow(job.name, worker, epoch, now + ttl_ms, None),
-        sink=SinkRow(job.name, epoch, sink.epoch, sink.seq, sink.value),
+        lease=lease,
+        sink=sink,
         ready_at=job.ready_at,
         open_intent=job.open_intent,
     )
 
 
-def complete(job: JobRecord, now: int) -> JobRecord:
+def complete(job: JobRecord, lease: Lease, now: int) -> JobRecord:
     """Record the job as done, with the value that its handler wrote to the sink, if any."""
-    name, owner, epoch, deadline, _ = job.lease
-    if deadline <= now:  # only a held lease can be completed, so claim it again
-        epoch, deadline = _next_or_last_epoch(job.lease, job.sink), now + 1
-    value = result_of(job.sink, job.epoch)
+    completed, sink = rules.write_and_complete(job.lease, job.sink, lease, job.epoch, now)
     return JobRecord(
-        name=name,
+        name=job.name,
         state="done",
         due=job.due,
         attempts=job.attempts,
         epoch=job.epoch,
+        attempt=AttemptState.ENDED,
         worker=None,
         staging_dir=None,
-        reason=None,
-        lease=LeaseRow(name, owner, epoch, deadline, value),
-        sink=job.sink if job.sink.epoch == epoch else SinkRow(name, epoch, epoch, 0, value),
+        reason=NO_REASON,
+        lease=completed,
+        sink=sink,
         ready_at=job.ready_at,
     )
 
@@ -175,13 +189,13 @@ def cancel(job: JobRecord, now: int) -> JobRecord:
     """
     if job.is_done():
         return _set_state(job, "done")
-    if job.worker is not None:
+    if job.attempt is AttemptState.COUNTED:
         job = uncount(job)
-    is_revoked = job.state == "cancelled" and job.lease.owner == CANCEL_OWNER
+    is_revoked = job.state == "cancelled" and job.lease.owner == rules.CANCEL_OWNER
     if job.lease.epoch > 0 and not is_revoked:
-        lease, sink = revoke(job.lease, job.sink)
+        lease, sink = rules.revoke(job.lease, job.sink)
         job = job._replace(lease=lease, sink=sink)
-    return job._replace(state="cancelled", worker=None)
+    return job._replace(state="cancelled", attempt=AttemptState.ENDED, worker=None)
 
 
 def retry(job: JobRecord, now: int) -> JobRecord:
@@ -190,8 +204,8 @@ def retry(job: JobRecord, now: int) -> JobRecord:
         return _set_state(job, "done")
     if job.state == "unknown" and job.open_intent:
         return job
-    if job.state == "open" and job.worker is not None and job.lease.deadline > now:
-        attempts = 0 if job.worker == UNCOUNTED else min(job.attempts, 1)
+    if job.awaits_outcome() and job.lease.deadline > now:
+        attempts = 0 if job.attempt is AttemptState.UNCOUNTED else min(job.attempts, 1)
         return job._replace(attempts=attempts, due=0)
     is_ready = job.state == "open" and job.due == 0  # if so, it keeps its turn
     ready_at = job.ready_at if is_ready else now
@@ -211,7 +225,7 @@ def resume(job: JobRecord, now: int) -> JobRecord:
     """
     if job.state == "cancelled":
         return job
-    if job.state == "open" and job.worker is not None:
+    if job.awaits_outcome():
         return count(job)._replace(attempts=0, due=0)  # so that its ending does not count it
     return retry(job, now)
 
@@ -225,41 +239,35 @@ def reopen(job: JobRecord, now: int) -> JobRecord:
 
 def revive(job: JobRecord) -> JobRecord:
     """Undo the claim that presumed the latest attempt's worker dead, if there was one."""
-    if job.worker is None:
-        job = job._replace(worker=job.lease.owner, reason=None)
+    if job.attempt is AttemptState.ENDED:
+        job = job._replace(attempt=AttemptState.COUNTED, worker=job.lease.owner, reason=NO_REASON)
     return job._replace(state="open")
 
 
 def uncount(job: JobRecord) -> JobRecord:
     """Take the running attempt out of the count, unless that is done or `resume` has reset it."""
-    if job.worker == UNCOUNTED or job.attempts == 0:
+    if job.attempt is AttemptState.UNCOUNTED or job.attempts == 0:
         return job
-    return job._replace(attempts=job.attempts - 1, worker=UNCOUNTED)
+    return job._replace(attempts=job.attempts - 1, attempt=AttemptState.UNCOUNTED, worker=None)
 
 
 def count(job: JobRecord) -> JobRecord:
     """Undo `uncount`, if it was applied."""
-    if job.worker != UNCOUNTED:
+    if job.attempt is not AttemptState.UNCOUNTED:
         return job
-    return job._replace(attempts=job.attempts + 1, worker=job.lease.owner)
+    attempts, worker = job.attempts + 1, job.lease.owner
+    return job._replace(attempts=attempts, attempt=AttemptState.COUNTED, worker=worker)
 
 
-def release(job: JobRecord) -> JobRecord:
+def release(job: JobRecord, lease: Lease) -> JobRecord:
     """End the running attempt and its lease."""
-    return job._replace(worker=None, staging_dir=None, lease=job.lease._replace(deadline=0))
+    return _end_attempt(job)._replace(lease=rules.release(job.lease, lease))
 
 
-def give_up(job: JobRecord, now: int, reason: str) -> JobRecord:
+def give_up(job: JobRecord, now: int, reason: Reason) -> JobRecord:
     """Prevent further attempts. With an open intent, the job becomes unknown."""
     state = "unknown" if job.open_intent else "given up"
     return _set_state(job, state)._replace(due=now, reason=reason)
-
-
-def revoke(lease: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:
-    """Return the rows that fence off the current holder and leave the name free."""
-    epoch = _next_or_last_epoch(lease, sink)
-    revoked = LeaseRow(lease.resource, CANCEL_OWNER, epoch, deadline=0, result=None)
-    return revoked, sink._replace(fence=epoch)
 
 
 def backoff_ms(attempts: int) -> int:
@@ -268,19 +276,10 @@ def backoff_ms(attempts: int) -> int:
     return min(int(FIRST_BACKOFF_MS * BACKOFF_FACTOR**exponent), MAX_BACKOFF_MS)
 
 
-def _was_ended_by_reconcile(job: JobRecord) -> bool:
-    """Distinguish `reconcile`, which zeroes the deadline, from a crash, which lets it pass."""
-    return job.worker == job.lease.owner and job.lease.deadline == 0
-
-
-def _next_or_last_epoch(lease: LeaseRow, sink: SinkRow) -> int:
-    """Return an epoch with which to end a lease. The last one is safe, because none can follow."""
-    try:
-        return next_epoch(lease.resource, lease.epoch, sink.fence)
-    except OverflowError:
-        return LARGEST
-
-
 def _set_state(job: JobRecord, state: str) -> JobRecord:
     """Set the state, and clear the details of the latest attempt."""
-    return job._replace(state=state, worker=None, staging_dir=None, reason=None)
+    return _end_attempt(job)._replace(state=state, reason=NO_REASON)
+
+
+def _end_attempt(job: JobRecord) -> JobRecord:
+    return job._replace(attempt=AttemptState.ENDED, worker=None, staging_dir=None)

@@ -6,7 +6,6 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Session, clock, worker_id
 from leasekit.backends.retry import retry_briefly
@@ -15,10 +14,8 @@ from leasekit.events.logger import log_event
 from leasekit.events.model import EventKind, NewEvent
 from leasekit.lease import grants
 from leasekit.lease.cancellation import Cancellation
-from leases import Lease, LeaseLost, LeaseRow, Leases, SinkRow
-
-CANCEL_OWNER: Final = "leases cancel"  # lets a holder distinguish a cancellation from a takeover
-DEFAULT_RESULT: Final = "done"  # recorded for work that wrote no value to the sink
+from leasekit.lease.rules import CANCEL_OWNER, is_current, is_same_grant, result_of
+from leases import Lease, LeaseLost, LeaseRow, Leases
 
 
 class LeaseClient:
@@ -116,7 +113,7 @@ class LeaseClient:
         while True:
             # Read first. A blind claim could end the expired lease of a paused successor.
             row = table.get(lease.resource)
-            if row is None or not is_same_grant(row, lease) or row.result is not None:
+            if row is None or not is_current(row, lease):
                 raise loss_error(lease, row)
             now = clock()
             if row.deadline > now:
@@ -192,18 +189,6 @@ def acquire(
     if is_recorded:
         log_event(event)
     return LeaseClient(session, lease, ttl_ms, cancellation)
-
-
-def is_same_grant(row: LeaseRow, lease: Lease) -> bool:
-    """Return whether no claim has replaced `lease` in its row. The lease may have expired."""
-    return row.epoch == lease.epoch and row.owner == lease.owner
-
-
-def result_of(row: SinkRow | None, initial_epoch: int) -> str:
-    """Return the value that the work wrote to the sink, or DEFAULT_RESULT if it wrote none."""
-    if row is None or row.value is None or row.epoch < initial_epoch:
-        return DEFAULT_RESULT
-    return row.value
 
 
 def loss_error(lease: Lease, row: LeaseRow | None) -> LeaseLost:

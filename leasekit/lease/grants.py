@@ -1,41 +1,32 @@
-"""The transactions that start and end a lease outside the queue.
+"""The transactions that grant, renew and release leases outside the queue's own transactions.
 
-They do the work of `leases.take_over` and `Leases.release`, which cannot include an event because
-on PostgreSQL they commit on their own.
+`leases.take_over` and `Leases.release` cannot serve here. On PostgreSQL they commit on their own,
+so they could not include an event.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
+import json
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timezone
-from typing import Final
+from typing import TYPE_CHECKING, Final, cast
 
-from leasekit.backends.base import MAX_CONFLICTS, Query, Row, RowUpdate, Session, clock
-from leasekit.errors import Done, Taken, TransactionConflict
+from leasekit.backends.base import Query, Row, Session, Transaction, clock
+from leasekit.backends.retry import transact
+from leasekit.errors import Done, Taken
 from leasekit.events.model import NewEvent, start_event
 from leasekit.events.recorder import recorder_for
-from leases import Lease, LeaseRow, next_epoch
+from leasekit.lease import rules, statements
+from leases import Lease, LeaseRow, SinkRow, next_epoch
+
+if TYPE_CHECKING:  # needs a driver
+    from leasekit.backends.postgres.session import PostgresSession
 
 GET_LEASE_AND_FENCE: Final = """
 SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), result,
     coalesce(fence, 0)
 FROM (SELECT 1) AS only_row
 LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {name}
-"""
-SEAL: Final = RowUpdate("""
-INSERT INTO sink VALUES (?, ?, 0, 0, NULL)
-ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence WHERE sink.fence < excluded.fence
-""")
-GRANT: Final = RowUpdate("""
-INSERT INTO lease VALUES (?, ?, ?, ?, NULL)
-ON CONFLICT (resource) DO UPDATE
-SET owner = excluded.owner, epoch = excluded.epoch, deadline = excluded.deadline
-WHERE lease.result IS NULL AND (lease.epoch, lease.deadline) = (?, ?)
-""")
-# An expired lease is released too, so that the next claim does not count as a takeover.
-RELEASE: Final = """
-UPDATE lease SET deadline = 0
-WHERE resource = {resource} AND owner = {owner} AND epoch = {epoch} AND result IS NULL
 """
 
 
@@ -46,50 +37,53 @@ def claim(
 
     Return the lease, with a deadline by this machine's clock, and the event for its start.
     """
+
+    def grant(old: LeaseRow, sink: SinkRow, now: int) -> tuple[LeaseRow, SinkRow]:
+        if granted := rules.grant(old, sink, owner, now, ttl_ms):
+            return granted
+        if old.result is not None:
+            raise Done(resource, old.result)
+        offset_ms = clock() - now if session.backend.is_server else 0
+        raise Taken(resource, old.owner, _to_datetime(old.deadline + offset_ms))
+
+    def apply(transaction: Transaction) -> NewEvent:
+        old, sink = _parse(resource, transaction.results)
+        new, sealed = grant(old, sink, transaction.now)
+        statements.save(transaction, [(old, new)], [(sink, sealed)])
+        event = start_event(old, new, transaction.now)
+        if recorder:
+            recorder.add(transaction, [event])
+        return event
+
     query: Query = GET_LEASE_AND_FENCE, {"name": resource}
-    now, ((row,),) = session.read(query)
-    *_, result, _fence = row
-    if result is not None:  # the caller may be repeating a hold whose completion got no reply
-        now, ((row,),) = session.read_replicated(query)
-    _require_free(session, resource, row, now)  # a refused claim takes no write lock
+    now, results = session.read(query)
+    row, _ = _parse(resource, results)
+    if row.result is not None:  # the caller may be repeating a hold whose completion got no reply
+        now, results = session.read_replicated(query)
+    grant(*_parse(resource, results), now)  # a refused claim takes no write lock
     recorder = recorder_for(session) if is_recorded else None
-    for _ in range(MAX_CONFLICTS):
-        started_ms = clock()  # so that a slow call makes the lease seem to end sooner
-        with suppress(TransactionConflict):
-            with session.transaction(query) as transaction:
-                now, ((row,),) = transaction.now, transaction.results
-                old, fence = _require_free(session, resource, row, now)
-                epoch = next_epoch(resource, old.epoch, fence)
-                new = LeaseRow(resource, owner, epoch, now + ttl_ms, None)
-                # The queue updates the rows in the same order, which prevents deadlocks.
-                transaction.update_rows(SEAL, [(resource, epoch)])
-                granted = resource, owner, epoch, new.deadline, old.epoch, old.deadline
-                transaction.update_rows(GRANT, [granted])
-                event = start_event(old, new, now)
-                if recorder:
-                    recorder.add(transaction, [event])
-            return Lease(resource, owner, epoch, started_ms + ttl_ms), event
-    raise TransactionConflict
+    deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
+    event = transact(session, [query], apply)
+    return Lease(resource, owner, event.epoch, deadline), event
 
 
 def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
     """Release a lease unless it was superseded or completed. Record `ending` in either case."""
     recorder = recorder_for(session) if ending else None
-    with session.transaction() as transaction:
-        transaction.execute(RELEASE, lease._asdict())
+
+    def apply(transaction: Transaction) -> None:
+        row, _ = _parse(lease.resource, transaction.results)
+        statements.save(transaction, [(row, rules.release(row, lease))])
         if recorder and ending:
             recorder.add_ending(transaction, ending)
 
+    transact(session, [(GET_LEASE_AND_FENCE, {"name": lease.resource})], apply)
 
-def _require_free(session: Session, resource: str, row: Row, now: int) -> tuple[LeaseRow, int]:
-    """Return the lease and the fence in a row of GET_LEASE_AND_FENCE, or raise Taken or Done."""
-    owner, epoch, deadline, result, fence = row
-    if result is not None:
-        raise Done(resource, result)
-    if deadline > now:
-        local_deadline = deadline - now + clock() if session.backend.is_server else deadline
-        raise Taken(resource, owner, _to_datetime(local_deadline))
-    return LeaseRow(resource, owner, epoch, deadline, None), fence
+
+def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow]:
+    """Parse GET_LEASE_AND_FENCE, which omits the sink's value because a seal does not change it."""
+    (((*lease, fence),),) = results
+    return LeaseRow(resource, *lease), SinkRow(resource, fence, 0, 0, None)
 
 
 def _to_datetime(deadline_ms: int) -> datetime:
@@ -97,3 +91,44 @@ def _to_datetime(deadline_ms: int) -> datetime:
         return datetime.fromtimestamp(deadline_ms / 1000, timezone.utc).astimezone()
     except (OverflowError, ValueError, OSError):  # a low-level caller used other ticks
         return datetime.max.replace(tzinfo=timezone.utc)
+
+
+def renew_unlocked(session: Session, leases: Sequence[Lease], ttl_ms: int) -> Iterable[Lease]:
+    """Renew the leases that are held and whose rows are not locked, and yield the renewed ones.
+
+    SQLite has no row locks, and needs no sync for a renewal, so it renews them one by one.
+    """
+    if session.backend.is_server:
+        epochs = {lease: lease.epoch for lease in leases}
+        return _extend(session, statements.RENEW_UNLESS_LOCKED, epochs, ttl_ms)
+    return filter(None, (session.leases.renew(each, now=clock(), ttl=ttl_ms) for each in leases))
+
+
+def reclaim_unlocked(session: Session, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
+    """Claim expired leases again in one commit. Return the new ones, whose epochs are one higher.
+
+    Skip a lease that is unexpired, completed or superseded, or whose row is locked.
+    """
+    if session.backend.is_server:
+        epochs = {lease: next_epoch(lease.resource, lease.epoch) for lease in leases}
+        cast("PostgresSession", session).leases.check_standbys()
+        return _extend(session, statements.RECLAIM_UNLESS_LOCKED, epochs, ttl_ms)
+    table = session.leases
+    with session.transaction() as transaction:
+        claimed = [
+            table.claim(lease.resource, lease.owner, now=transaction.now, ttl=ttl_ms)
+            for lease in leases
+            if (row := table.get(lease.resource)) and rules.is_same_grant(row, lease)
+        ]
+    return list(filter(None, claimed))
+
+
+def _extend(
+    session: Session, statement: str, new_epochs: Mapping[Lease, int], ttl_ms: int
+) -> list[Lease]:
+    deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
+    records = [{**lease._asdict(), "new_epoch": epoch} for lease, epoch in new_epochs.items()]
+    leases = json.dumps(records, ensure_ascii=False)
+    query: Query = statement, {"leases": leases, "count": len(records), "ttl_ms": ttl_ms}
+    rows = cast("PostgresSession", session).write_and_commit(query)
+    return [Lease(name, owner, epoch, deadline) for name, owner, epoch in rows]

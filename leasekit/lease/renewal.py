@@ -27,6 +27,7 @@ from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.backends.suspension import prevent_suspension
 from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient
 from leases import LARGEST, Lease, LeaseLost
 
@@ -194,7 +195,7 @@ class RenewalScheduler:
             (lease.resource, lease.epoch): renewal
             for lease, renewal in zip(leases, pending, strict=True)
         }
-        for lease in self._session.open().renew_unlocked(leases, self._ttl_ms):
+        for lease in grants.renew_unlocked(self._session.open(), leases, self._ttl_ms):
             renewal = by_grant[lease.resource, lease.epoch]
             renewal.record_success(lease)
             pending.remove(renewal)
@@ -217,7 +218,7 @@ class RenewalScheduler:
             if not expired:
                 return
             leases = [renewal.client.lease for renewal in expired.values()]
-            for lease in self._session.open().reclaim_unlocked(leases, self._ttl_ms):
+            for lease in grants.reclaim_unlocked(self._session.open(), leases, self._ttl_ms):
                 renewal = expired[lease.resource]
                 renewal.client.lease = lease
                 renewal.record_success(lease)

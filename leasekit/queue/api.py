@@ -27,7 +27,7 @@ from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.store import JobStore, JobUpdate
 from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.client import CANCEL_OWNER
+from leasekit.lease.rules import CANCEL_OWNER
 from leases import LARGEST, check_int, check_name, to_seconds
 
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
@@ -225,7 +225,7 @@ def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> No
     """Requeue a job that a report has listed, if it is still given up for that reason."""
 
     def is_selected(job: JobRecord) -> bool:
-        return _is_given_up(job) and job.reason == reason
+        return _is_given_up(job) and job.reason.text == reason
 
     _call_with_store(locate_existing(db), lambda store: _retry_one(store, name, is_selected))
 

@@ -14,8 +14,8 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.jobs import schema, sql
-from leasekit.jobs.blocked import is_blocked
 from leasekit.jobs.names import check_queue_name
+from leasekit.jobs.reasons import ReasonKind, decode_reason
 from leasekit.queue.details import Details, DetailsReader
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
@@ -119,6 +119,22 @@ class Status(_StatusFields):
     ended: tuple[Job, ...] = ()
 
 
+class _StatusRow(NamedTuple):
+    """The columns of a status query."""
+
+    name: str
+    state: str
+    attempts: int
+    due: int
+    worker: str | None  # of a job's unfinished attempt
+    reason: str | None
+    queue: str | None
+    priority: int
+    holder: str | None  # of its lease
+    deadline: int
+    due_since: int | None
+
+
 class Report:
     """One snapshot: its totals and, if they were requested, its jobs.
 
@@ -154,7 +170,8 @@ class Report:
         """List the rows of a status query, and count them unless a summary does."""
         self._lists.append(rows)
         if not is_counted:
-            self.add_totals((row[6], row[1], 1, row[10]) for row in rows)
+            listed = map(_StatusRow._make, rows)
+            self.add_totals((row.queue, row.state, 1, row.due_since) for row in listed)
 
     def counts(self) -> dict[str, int]:
         """Return `Status.counts`."""
@@ -171,23 +188,24 @@ class Report:
         """Iterate over the listed jobs, or over those in one of `states`."""
         present = {state for state, count in self.counts().items() if count}
         wanted = set(filter(self._is_listed, present.intersection(states or present)))
-        for row in chain.from_iterable(self._lists if wanted else ()):
-            if row[1] in wanted:
+        for row in self._rows() if wanted else ():
+            if row.state in wanted:
                 yield self._describe_job(row)
 
     def failed_jobs(self) -> Iterator[Job]:
         """Iterate over the jobs that have an open intent, or whose latest attempt failed."""
-        for row in chain.from_iterable(self._lists):
-            name, state, _, _, _, reason = row[:6]
-            has_failed = reason is not None and state != "cancelled"
-            if state not in ("done", "running", "held") and (has_failed or name in self._effects):
+        for row in self._rows():
+            has_failed = row.reason is not None and row.state != "cancelled"
+            is_listed = has_failed or row.name in self._effects
+            if is_listed and row.state not in ("done", "running", "held"):
                 yield self._describe_job(row)
 
     def blocked_names(self) -> Iterator[str]:
         """Iterate over the open jobs that have yet to get the lock of their fence."""
-        for name, state, _, _, _, reason, *_ in chain.from_iterable(self._lists):
-            if is_blocked(reason) and state in ("running", "waiting", "free again"):
-                yield name
+        for row in self._rows():
+            is_open = row.state in ("running", "waiting", "free again")
+            if is_open and decode_reason(row.reason).kind is ReasonKind.BLOCKED:
+                yield row.name
 
     def ended(self) -> tuple[Job, ...]:
         """Return `Status.ended`."""
@@ -202,22 +220,22 @@ class Report:
     def _is_listed(self, state: str) -> bool:
         return self._list_done or state != "done"
 
-    def _describe_job(self, row: Row) -> Job:
-        name, state, attempts, due, worker, reason, queue, priority, owner, deadline, due_since = (
-            row
-        )
-        is_held = state in ("running", "held")
-        seconds = None
+    def _rows(self) -> Iterator[_StatusRow]:
+        return map(_StatusRow._make, chain.from_iterable(self._lists))
+
+    def _describe_job(self, row: _StatusRow) -> Job:
+        is_held = row.state in ("running", "held")
+        worker, seconds = row.worker, None
         if is_held:
-            worker, seconds = owner, max(0, deadline - self._now) / 1000
-        elif state == "waiting" and due_since is None:
-            seconds = max(0, due - self._now) / 1000
-        job = Job(name, state, worker, attempts, seconds, reason)
-        job.queue, job.priority, job.due_seconds = queue, priority, self._age(due_since)
-        if name in self._effects and not is_held:
-            job.effects = tuple(self._effects[name])
+            worker, seconds = row.holder, max(0, row.deadline - self._now) / 1000
+        elif row.state == "waiting" and row.due_since is None:
+            seconds = max(0, row.due - self._now) / 1000
+        job = Job(row.name, row.state, worker, row.attempts, seconds, row.reason)
+        job.queue, job.priority, job.due_seconds = row.queue, row.priority, self._age(row.due_since)
+        if row.name in self._effects and not is_held:
+            job.effects = tuple(self._effects[row.name])
         if self.details:
-            job.details = self.details.get(name)
+            job.details = self.details.get(row.name)
         return job
 
     def _age(self, due_since: int | None) -> float:
@@ -321,8 +339,8 @@ def _read_snapshot(backend: Backend, selection: _Selection, version: int) -> Rep
     now, results = backend.read(*queries) if names else backend.scan(*queries)
     remaining: Iterator[Iterable[Row]] = iter(results)
     report = Report(now, chain.from_iterable(islice(remaining, len(intents))), list_done=list_done)
-    for row in chain.from_iterable(islice(remaining, len(missing))):
-        report.missing_results.setdefault(row[0], []).append(row[1:])
+    for name, step, attempt, error in chain.from_iterable(islice(remaining, len(missing))):
+        report.missing_results.setdefault(name, []).append((step, attempt, error))
     for rows in islice(remaining, len(summaries)):
         report.add_totals(rows)
     for rows in islice(remaining, len(jobs)):

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from leasekit.backends import insert_order
-from leasekit.backends.base import MAX_CONFLICTS, QUEUE_TABLE, Dialect, Parameters, Row, clock
+from leasekit.backends.base import QUEUE_TABLE, Dialect, Parameters, Row, clock
+from leasekit.backends.retry import ConflictLimit
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.jobs import sql
 from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
@@ -122,17 +123,17 @@ async def _add_piece(
         return await adapter.execute(template.format_map(dialect), parameters)
 
     count = 0
-    for _ in range(MAX_CONFLICTS):
-        count += len(await run(f"{insert} RETURNING 1"))
-        if count == len(jobs):
+    limit = ConflictLimit()
+    while True:
+        with limit:
+            count += len(await run(f"{insert} RETURNING 1"))
+            try:
+                if count < len(jobs):
+                    refuse_conflicts(options, map(_decode, await run(sql.LIST_DIFFERING_JOBS)))
+            except TransactionConflict:  # a job was just forgotten, unless the queue was migrated
+                check_version((await run("SELECT max(version) FROM {schema}leases_schema"))[0][0])
+                raise
             return count
-        try:
-            refuse_conflicts(options, [_decode(row) for row in await run(sql.LIST_DIFFERING_JOBS)])
-        except TransactionConflict:  # a job was just forgotten, unless the queue was migrated
-            check_version((await run("SELECT max(version) FROM {schema}leases_schema"))[0][0])
-        else:
-            return count
-    raise TransactionConflict
 
 
 def _decode(row: Row) -> Row:

@@ -17,6 +17,7 @@ from leasekit.backends.base import clock
 from leasekit.backends.sqlite import connect
 from leasekit.backends.urls import DB_VARIABLE
 from leasekit.events.reader import Event, history
+from leasekit.lease.statements import EXPIRE_LEASES
 from leasekit.queue.api import add
 from leasekit.queue.status import status
 from leasekit.testing import inherited, states
@@ -32,7 +33,6 @@ POLL_SECONDS: Final = 0.1
 # B counts as blocked after twice the time of an undisturbed run, plus one of these margins.
 KNOWN_LOCK_MARGIN_SECONDS: Final = 0.2  # if A is known to hold a lock
 UNKNOWN_LOCK_MARGIN_SECONDS: Final = 5.0
-EXPIRE_LEASES: Final = "UPDATE lease SET deadline = 1 WHERE deadline > 0 AND result IS NULL"
 LIST_KEYS: Final = "SELECT operation_id, step FROM leases_effect"
 
 Fault = Literal["pause", "crash"]

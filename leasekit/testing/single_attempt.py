@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
 from leasekit.backends.handle import DatabaseArgument
+from leasekit.backends.retry import RetryPolicy
 from leasekit.events.logger import get_logger
 from leasekit.events.model import NewEvent
 from leasekit.holds.held import Held
@@ -26,7 +27,6 @@ from leasekit.worker.async_executor import AsyncExecutor
 from leasekit.worker.dispatch import Handler, combine, combine_async
 from leasekit.worker.inline_executor import InlineExecutor
 from leasekit.worker.loop import Worker
-from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.settings import WorkerSettings, check_settings
 from leases import LARGEST, Lease
 
@@ -125,19 +125,12 @@ class _ErrorCollector:
         get_logger().warning("%s", message)
 
 
-class _NoWaiting(OutagePolicy):
-    """Raises a database's error at once. A worker would wait for up to an hour."""
-
-    def should_retry(self, error: Exception) -> bool:
-        return False
-
-
 class _SingleAttemptWorker(Worker):
     """A worker that claims one job by its name, and leaves all others in the queue."""
 
     def __init__(self, name: str, settings: WorkerSettings, reporter: _ErrorCollector) -> None:
         super().__init__(settings, reporter)
-        self.retry = _NoWaiting(self.outage, self.sleep, reporter.warning, BUSY_TIMEOUT_SECONDS)
+        self.retry = RetryPolicy(0, busy_timeout_seconds=BUSY_TIMEOUT_SECONDS)  # not for an hour
         self.has_claimed = False
         self._name = name
         self._has_tried = False

@@ -9,9 +9,10 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from leasekit.backends.base import clock
+from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import is_transient
 from leasekit.backends.shared_session import SharedSession
 from leasekit.effects.backlog import Backlog
@@ -25,9 +26,10 @@ from leasekit.holds.held import Held
 from leasekit.holds.run import UserCodeRun, open_output
 from leasekit.jobs import blocked, values
 from leasekit.jobs.claims import Claim
-from leasekit.jobs.endings import HELD_UP_REASON, RULES, Ending, Standing, find_standing
+from leasekit.jobs.endings import RULES, Ending, Standing, find_standing
 from leasekit.jobs.lock_waits import Blockage, find_other_locker
 from leasekit.jobs.outcomes import Verdict, VerdictKind
+from leasekit.jobs.reasons import HELD_UP_TEXT
 from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.cancellation import Cancellation
@@ -37,7 +39,6 @@ from leasekit.worker import exits
 from leasekit.worker.closed_connections import CLOSED_REASON, ConnectionWatch
 from leasekit.worker.descriptors import SHORTAGE_REASON, DescriptorWatch
 from leasekit.worker.exits import HandlerExit
-from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.settings import WorkerSettings
 from leases import LeaseLost
 
@@ -78,7 +79,8 @@ class Attempt:
         scheduler: RenewalScheduler,
         session: SharedSession,
         backlog: Backlog,
-        retry: OutagePolicy,
+        outage: OutageView,
+        wait_out: Callable[[Callable[[], Any]], Any],
         descriptors: DescriptorWatch,
         connections: ConnectionWatch,
         warn: Callable[[str], None],
@@ -100,7 +102,8 @@ class Attempt:
         self._settings = settings
         self._store = store
         self._scheduler = scheduler
-        self._retry = retry
+        self._outage = outage
+        self._wait_out = wait_out
         self._descriptors = descriptors
         self._connections = connections
         self._warn = warn
@@ -129,7 +132,7 @@ class Attempt:
             payload = values.decode("the payload", self._payload)
             self._set_up_output()
         except Exception as error:
-            self._retry.view.note_error(error)
+            self._outage.note_error(error)
             self.end(_describe_setup_error(error))
             return
         self.held = self._user_code.start()
@@ -184,7 +187,7 @@ class Attempt:
                 is_current = job.is_running_under(lease)
                 return job._replace(staging_dir=output.staging_dir) if is_current else job
 
-            job, _ = self._retry.call(partial(self._store.update, self.name, set_staging_dir))
+            job, _ = self._wait_out(partial(self._store.update, self.name, set_staging_dir))
             if job is None or not job.is_held_by(lease):
                 raise loss_error(lease, job.lease if job else None)
 
@@ -257,7 +260,7 @@ class Attempt:
             if self.is_pending:
                 return Verdict(VerdictKind.LOOP_BLOCKED, "the event loop is blocked")
             if self._gate.is_waiting() or self.was_stopped_by_outage():
-                return Verdict(VerdictKind.TIMED_OUT_IN_OUTAGE, HELD_UP_REASON)
+                return Verdict(VerdictKind.TIMED_OUT_IN_OUTAGE, HELD_UP_TEXT)
             if self._gate.lock_waits.is_waiting() and not cause:
                 return exits.blocked(LIMIT_PASSED).verdict
             own = Verdict(VerdictKind.TIMED_OUT, self._user_code.describe_timeout())
@@ -271,7 +274,7 @@ class Attempt:
         """Return whether the lease could not be renewed, or was then lost, because of an outage."""
         reason = self._cancellation.reason
         if isinstance(reason, LeaseLost):
-            return self._retry.view.last_error_ms >= self._client.renewed_at_ms
+            return self._outage.last_error_ms >= self._client.renewed_at_ms
         return reason is not None and is_transient(reason)
 
     # ---- After the verdict
@@ -297,8 +300,8 @@ class Attempt:
         """Replace the output file, if there is one. Describe the success, or what prevented it."""
         if output := self._user_code.output:
             try:
-                self._retry.call(self._check_may_publish)
-                self._retry.call(output.publish)
+                self._wait_out(self._check_may_publish)
+                self._wait_out(output.publish)
             except Exception as error:
                 if isinstance(error, LeaseLost) and error.resource == output.resource:
                     return exits.failed(STAGING_REMOVED_REASON)  # `decide` checks for a takeover

@@ -17,6 +17,7 @@ from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 from leasekit.jobs import sql
 from leasekit.jobs.names import quoted
 from leasekit.jobs.transitions import JobRecord
+from leases import LeaseRow
 
 MAX_NAMES: Final = 1000  # whose latest epoch is remembered
 CHECK_SECONDS: Final = 10.0  # a dump can be restored without a restart
@@ -67,7 +68,7 @@ class DataLossWatch:
                 self._location = location
             if name := next(reversed(self._epochs), None):  # a loss takes the latest claim first
                 (rows,) = session.read((sql.GET_LEASE, {"name": name})).results
-                self.note_epoch(name, rows[0][1] if rows else 0)
+                self.note_epoch(name, LeaseRow(name, *rows[0]).epoch if rows else 0)
 
     def _check_timeline(self, session: Session) -> bool:
         """Return False if the server is a standby, whose promotion would change no location."""

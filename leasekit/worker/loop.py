@@ -15,11 +15,18 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from operator import methodcaller
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar
 
 from leasekit.backends.base import MAX_BATCH_BYTES, clock, worker_id
+from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.outage import OutageView
-from leasekit.backends.retry import DATABASE_ERRORS, Sleep, retry_briefly
+from leasekit.backends.retry import (
+    DATABASE_ERRORS,
+    MAX_OUTAGE_SECONDS,
+    RetryPolicy,
+    Sleep,
+    retry_briefly,
+)
 from leasekit.backends.row_security import check_row_security
 from leasekit.backends.shared_session import SharedSession
 from leasekit.effects.backlog import Backlog
@@ -39,7 +46,6 @@ from leasekit.worker.closed_connections import ConnectionWatch
 from leasekit.worker.data_loss import DataLossWatch
 from leasekit.worker.descriptors import DescriptorWatch
 from leasekit.worker.exits import HandlerExit
-from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.polling import Poller
 from leasekit.worker.published_files import PublishedFileWatch
 from leasekit.worker.reporting import Reporter, describe_decision, describe_final, describe_start
@@ -54,6 +60,9 @@ MAX_BATCH_SIZE: Final = 32  # endings, and claims, per transaction
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
 MIN_STUCK_HANDLERS: Final = 8  # a worker tolerates this many, or as many as it has slots
+SILENT_OUTAGE_SECONDS: Final = 5.0  # a shorter outage is not reported
+
+_Result = TypeVar("_Result")
 
 
 class Executor(Protocol):
@@ -90,7 +99,7 @@ class Worker:
         stop_at: When attempts stop waiting for their calls in flight, by `time.monotonic`.
         stop_seconds: How long after its limit a handler counts as stuck.
         outage: What any of the worker's threads has seen of an outage.
-        retry: Waits for the database during an outage, for up to an hour.
+        retry: Limits how long `wait_out` waits.
         done_count: The number of jobs that this worker completed.
         given_up: The names of the jobs that this worker gave up or made unknown.
         unknown_count: How many of those it made unknown.
@@ -102,12 +111,14 @@ class Worker:
         self.stop_at = math.inf
         self.stop_seconds = STOP_SECONDS
         self.outage = OutageView(settings.ttl_ms / 1000)
-        self.retry = OutagePolicy(
-            self.outage,
-            self._sleep_during_outage,
-            reporter.warning,
-            settings.busy_timeout_seconds,
+        self.retry = RetryPolicy(
+            MAX_OUTAGE_SECONDS,
+            busy_timeout_seconds=settings.busy_timeout_seconds,
+            sleep=self._sleep_during_outage,
+            on_retry=self._warn_of_outage,
         )
+        self.retry.reset()
+        self._has_warned = False
         self.done_count = 0
         self.given_up: list[str] = []
         self.unknown_count = 0
@@ -144,7 +155,7 @@ class Worker:
     def wait_for_database(self) -> bool:
         """Wait out an outage, and return False if the database has not been set up."""
         with suppress(_Stopped):
-            return self.retry.call(self._settings.backend.exists)
+            return self.wait_out(self._settings.backend.exists)
         self.stop()
         return True
 
@@ -267,7 +278,7 @@ class Worker:
         self._loss_watch.check(store.session)
         if not (self._has_unrecorded() or store.pending or self._can_claim()):
             return False
-        step = self.retry.call(self._complete_and_claim)
+        step = self.wait_out(self._complete_and_claim)
         attempts = [self._new_attempt(store, claim) for claim in step.claims]
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
         self._poller.note_activity()
@@ -362,6 +373,20 @@ class Worker:
         observed = partial(self.outage.observe, partial(record, self._open_store()))
         return retry_briefly(observed, self._settings.busy_timeout_seconds)
 
+    # ---- Outages
+
+    def wait_out(self, operation: Callable[[], _Result]) -> _Result:
+        """Retry a database call. All calls share one deadline until one of them succeeds."""
+        result = self.retry.call(partial(self.outage.observe, operation))
+        self.retry.reset()
+        self._has_warned = False
+        return result
+
+    def _warn_of_outage(self, error: Exception) -> None:
+        if not self._has_warned and self.retry.seconds_waited() > SILENT_OUTAGE_SECONDS:
+            self._has_warned = True
+            self._reporter.warning(f"{explain_error(error)}; waiting")
+
     def _sleep_during_outage(self, seconds: float) -> None:
         has_jobs = self._running or self._has_unrecorded()
         if self._is_stopping or (self.is_draining() and not has_jobs):
@@ -376,7 +401,7 @@ class Worker:
 
     def _open_store(self) -> JobStore:
         if self._store is None:
-            self._store = self.retry.call(self._new_store)
+            self._store = self.wait_out(self._new_store)
             self._shared_session.owner_session = self._store.session
         return self._store
 
@@ -402,9 +427,9 @@ class Worker:
     def _poll(self) -> QueueState:
         store = self._open_store()
         may_exit = not (self._settings.forever or self._running)
-        state = self.retry.call(lambda: store.poll(self._request(1), checks_drained=may_exit))
+        state = self.wait_out(lambda: store.poll(self._request(1), checks_drained=may_exit))
         if state.is_drained or clock() >= self._check_access_at_ms:
-            self.retry.call(partial(check_row_security, store.session))
+            self.wait_out(partial(check_row_security, store.session))
             self._check_access_at_ms = clock() + CHECK_ACCESS_MS
         return state
 
@@ -478,7 +503,8 @@ class Worker:
             self._scheduler,
             self._shared_session,
             self._backlog,
-            self.retry,
+            self.outage,
+            self.wait_out,
             self._descriptors,
             self._connections,
             self._reporter.warning,

@@ -12,7 +12,7 @@ from leasekit.jobs.events import FINAL_KINDS
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import VerdictKind
 from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.client import CANCEL_OWNER
+from leasekit.lease.rules import CANCEL_OWNER
 
 _OUTAGE_MESSAGE: Final = "{name} was stopped by a database outage and will be retried: {reason}"
 _BLOCKED_MESSAGE: Final = "{name} was requeued, because it is {reason}"
@@ -89,7 +89,7 @@ def describe_decision(decision: Decision, claimed: JobRecord, max_attempts: int)
 
 def describe_final(job: JobRecord) -> str:
     """Return the message for a job that was given up or is unknown."""
-    name = quoted(job.name)
+    name, reason = quoted(job.name), job.reason.text
     if job.state == "unknown":
-        return f"{name} is now unknown: {job.reason}; `leases status` shows how to resolve it"
-    return f"{name} was given up: {job.reason}"
+        return f"{name} is now unknown: {reason}; `leases status` shows how to resolve it"
+    return f"{name} was given up: {reason}"

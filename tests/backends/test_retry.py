@@ -4,6 +4,7 @@ import os
 import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from unittest import mock
 
 from leasekit import (
@@ -26,9 +27,8 @@ from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession, SQLiteTransaction
 from leasekit.effects import intents
-from leasekit.lease import grants
+from leasekit.lease import grants, statements
 from leasekit.lease.client import LeaseClient
-from leasekit.worker.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
@@ -74,7 +74,6 @@ class RetryTest(HoldTestCase):
             "backends.retry",
             "holds.hold",
             "backends.outage",
-            "worker.outage",
             "queue.results",
             "worker.loop",
         )
@@ -125,7 +124,7 @@ class RetryTest(HoldTestCase):
 
         def fail_after_the_grant(transaction, update, rows):
             update_rows(transaction, update, rows)
-            if update is grants.GRANT and errors:
+            if update is statements.SWAP_LEASE and errors:
                 raise errors.pop()
 
         with (
@@ -239,12 +238,12 @@ class RetryTest(HoldTestCase):
                 self.assertEqual(view.lease_grace_ms(), 0)
 
     def test_brief_error_during_recovery_keeps_the_grace_of_a_long_outage(self):
-        policy = OutagePolicy(OutageView(30), self.time.sleep, warn=mock.Mock())
-        policy.call(mock.Mock(side_effect=[LOCKED] * 160 + [None]))
-        policy.call(mock.Mock(side_effect=[LOCKED, None]))
-        self.assertEqual(policy.view.lease_grace_ms(), 40_000 + 30_000)  # the outage and one TTL
+        view = OutageView(30)
+        for errors in [LOCKED] * 160, [LOCKED]:
+            RetryPolicy(60).call(partial(view.observe, mock.Mock(side_effect=[*errors, None])))
+        self.assertEqual(view.lease_grace_ms(), 40_000 + 30_000)  # the outage and one TTL
         self.time.sleep(5)
-        self.assertEqual(policy.view.lease_grace_ms(), 0)
+        self.assertEqual(view.lease_grace_ms(), 0)
 
     @slow
     def test_hold_waits_for_its_ttl_on_leaving(self):

@@ -45,7 +45,7 @@ from typing import Final, NamedTuple
 
 from leasekit.effects.transitions import Call, Caller
 from leasekit.jobs.outcomes import JobResult, VerdictKind
-from leasekit.lease.client import is_same_grant
+from leasekit.lease.rules import is_same_grant
 from leases import Lease
 from tests.effects import model_database as db
 from tests.effects.model_call import (

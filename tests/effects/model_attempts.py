@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 from leasekit.jobs.endings import NO_EVIDENCE, Evidence
 from leasekit.jobs.outcomes import VerdictKind as Kind
-from leasekit.jobs.transitions import WORKER_DIED_REASON
+from leasekit.jobs.reasons import WORKER_DIED
 from leases import Lease, LeaseRow
 from tests.effects import model_database as db
 from tests.effects.model import (
@@ -201,8 +201,8 @@ class _AttemptSearch(EffectSearch):
 
     def _check_claim(self, ledger, old, new):
         has_crashed = ledger.latest in ledger.counted
-        if has_crashed or old.job.reason != WORKER_DIED_REASON:
-            is_marked = new.job.reason == WORKER_DIED_REASON
+        if has_crashed or old.job.reason != WORKER_DIED.text:
+            is_marked = new.job.reason == WORKER_DIED.text
             self._observe(AttemptViolation.FALSE_REASON, is_marked != has_crashed)
         return ledger._replace(was_held_up=ledger.was_held_up and not has_crashed)
 

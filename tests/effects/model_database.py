@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Final, NamedTuple
 from unittest import mock
 
-from leasekit.backends.base import Parameters, Query, Snapshot
+from leasekit.backends.base import Query, Snapshot
 from leasekit.effects import intents, protocol
 from leasekit.effects import store as effect_store
 from leasekit.effects.store import StepTransition
@@ -23,8 +23,11 @@ from leasekit.events.recorder import Recorder
 from leasekit.jobs import endings, sql, transitions
 from leasekit.jobs.endings import NO_EVIDENCE, Decision, Ending, Evidence
 from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
+from leasekit.jobs.reasons import HELD_UP_TEXT
+from leasekit.jobs.rows import parse_job, stored_owner
 from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
-from leasekit.lease.client import DEFAULT_RESULT, is_same_grant
+from leasekit.lease import rules, statements
+from leasekit.lease.rules import DEFAULT_RESULT, is_same_grant
 from leases import Lease, LeaseRow, SinkRow
 
 NAME: Final = "job"
@@ -42,7 +45,7 @@ class QueueRow(NamedTuple):
     state: str = "open"
     attempts: int = 0
     epoch: int = 0
-    worker: str | None = None
+    owner: str | None = None
     reason: str | None = None
 
 
@@ -65,7 +68,7 @@ class Database(NamedTuple):
         return self._replace(lease=self.lease._replace(deadline=deadline))
 
     def with_job(self, job: JobRecord) -> Database:
-        row = QueueRow(job.state, job.attempts, job.epoch, job.worker, job.reason)
+        row = QueueRow(job.state, job.attempts, job.epoch, stored_owner(job), job.reason.text)
         return Database(row, job.lease, job.sink, self.effects, self.generation)
 
     def job_state(self) -> str | None:
@@ -90,11 +93,10 @@ class Database(NamedTuple):
             OpenIntent.REPORTED if intent.was_reported else OpenIntent.NEW
             for intent in self.blocking_intents()
         ]
-        state, attempts, epoch, worker, reason = self.job
+        state, attempts, epoch, owner, reason = self.job
         kind = OpenIntent.BYPASSED if self.is_bypassed() else max(kinds, default=OpenIntent.NONE)
-        return JobRecord(
-            NAME, state, 0, attempts, epoch, worker, None, reason, self.lease, self.sink, 0, kind
-        )
+        columns = NAME, state, 0, attempts, epoch, owner, None, reason, 0
+        return parse_job((*columns, *self.lease[1:], *self.sink[1:], kind))[0]
 
     def read_step(self, step: str) -> StepRecord:
         effect = self.effect(step)
@@ -147,12 +149,12 @@ class ModelSession:
             ],
         }
         results = [rows[template] for template, _ in queries]
-        yield SimpleNamespace(now=NOW, results=results, execute=self._execute)
+        yield SimpleNamespace(now=NOW, results=results, update_rows=self._swap_lease)
 
-    def _execute(self, template: str, parameters: Parameters) -> None:
-        assert template == sql.COMPLETE_LEASE
-        lease = self.database.lease._replace(result=parameters["result"])
-        self.database = self.database._replace(lease=lease)
+    def _swap_lease(self, update, rows) -> None:
+        assert update is statements.SWAP_LEASE
+        ((*lease, _old_epoch, _old_deadline),) = rows
+        self.database = self.database._replace(lease=LeaseRow(*lease))
 
 
 @contextmanager
@@ -209,7 +211,7 @@ def new_ending(
 ) -> Ending:
     """Return an ending of the attempt that started in `epoch`. Its reason names its kind."""
     claimed = Database(QueueRow(epoch=epoch, reason=reason_at_claim)).read_job()
-    reason = endings.HELD_UP_REASON if kind is VerdictKind.TIMED_OUT_IN_OUTAGE else kind.name
+    reason = HELD_UP_TEXT if kind is VerdictKind.TIMED_OUT_IN_OUTAGE else kind.name
     return Ending(
         claimed,
         lease,
@@ -261,7 +263,7 @@ def cancel(database: Database) -> Database:
         return _update(database, transitions.cancel)
     if database.lease.result is not None or database.lease.deadline == 0:
         return database
-    lease, sink = transitions.revoke(database.lease, database.sink)
+    lease, sink = rules.revoke(database.lease, database.sink)
     return database._replace(lease=lease, sink=sink)
 
 

@@ -14,7 +14,8 @@ from leasekit.errors import NotPerformed
 from leasekit.jobs import endings
 from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs.outcomes import VerdictKind
-from leasekit.jobs.transitions import UNCOUNTED, WORKER_DIED_REASON, OpenIntent
+from leasekit.jobs.reasons import NO_REASON, WORKER_DIED
+from leasekit.jobs.transitions import AttemptState, OpenIntent
 from tests.effects.model_database import NOW
 
 
@@ -158,10 +159,14 @@ def superseded_attempt_uncounts_itself(decide, job, now, ending, evidence):
     return decision._replace(job=job._replace(state=state, attempts=job.attempts - 1))
 
 
+def _as_if_counted(job):
+    if job.attempt is not AttemptState.UNCOUNTED:
+        return job
+    return job._replace(attempt=AttemptState.COUNTED, worker=job.lease.owner)
+
+
 def _ignore_early_uncount(transition, job, now, **options):
-    if job.worker != UNCOUNTED:
-        return transition(job, now, **options)
-    return transition(job._replace(worker=job.lease.owner), now, **options)
+    return transition(_as_if_counted(job), now, **options)
 
 
 claim_ignores_early_uncount = Mutant(job_transitions, "claim", _ignore_early_uncount)
@@ -171,19 +176,19 @@ cancel_ignores_early_uncount = Mutant(job_transitions, "cancel", _ignore_early_u
 @_replaces(job_transitions, "retry")
 def retry_ignores_early_uncount(retry, job, now):
     new = retry(job, now)
-    return new._replace(attempts=1) if new.worker == UNCOUNTED else new
+    return new._replace(attempts=1) if new.attempt is AttemptState.UNCOUNTED else new
 
 
 @_replaces(job_transitions, "resume")
 def resume_ignores_early_uncount(resume, job, now):
     new = resume(job, now)
-    return new._replace(worker=job.worker) if new.worker else new
+    return new._replace(attempt=job.attempt, worker=job.worker) if new.worker else new
 
 
 @_replaces(job_transitions, "claim")
 def claim_blames_a_death_for_any_failure(claim, job, now, **options):
     new = claim(job, now, **options)
-    return new._replace(reason=WORKER_DIED_REASON) if new.state == "given up" else new
+    return new._replace(reason=WORKER_DIED) if new.state == "given up" else new
 
 
 @_replaces(job_transitions, "cancel")
@@ -192,16 +197,17 @@ def cancel_revokes_again(cancel, job, now):
 
 
 @_replaces(endings, "apply_rule")
-def lost_output_is_requeued_at_once(apply_rule, job, now, verdict, max_attempts):
-    new = apply_rule(job, now, verdict, max_attempts)
+def lost_output_is_requeued_at_once(apply_rule, job, now, verdict, *arguments):
+    new = apply_rule(job, now, verdict, *arguments)
     return new._replace(due=0) if verdict.kind is VerdictKind.OUTPUT_LOST else new
 
 
 @_replaces(job_transitions, "uncount")
 def uncounts_twice(uncount, job):
-    return uncount(job._replace(worker=job.lease.owner))
+    return uncount(_as_if_counted(job))
 
 
-@_replaces(endings, "_was_held_up")
-def timeout_in_outage_never_counts(was_held_up, job):
-    return False
+@_replaces(endings, "weigh")
+def timeout_in_outage_never_counts(weigh, job, ending, *arguments):
+    claimed = ending.claimed._replace(reason=NO_REASON)
+    return weigh(job, ending._replace(claimed=claimed), *arguments)

@@ -182,7 +182,7 @@ class AdmissionTest(EffectTestCase):
 class DatabaseErrorTest(EffectTestCase):
     def setUp(self):
         super().setUp()
-        patch = mock.patch.object(protocol, "POLL_SECONDS", 0)
+        patch = mock.patch("leasekit.backends.retry.POLL_SECONDS", 0)
         patch.start()
         self.addCleanup(patch.stop)
 

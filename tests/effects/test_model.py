@@ -8,19 +8,17 @@ from typing import Final
 
 from leasekit.backends.urls import locate
 from leasekit.effects.store import read_step, update_step
-from leasekit.events.recorder import Recorder
 from leasekit.jobs import schema
 from leasekit.jobs.new_jobs import JobOptions
-from leasekit.jobs.rows import Changes
 from leasekit.jobs.store import JobStore
-from leases import LeaseRow, SinkRow
+from leasekit.lease import statements
 from test_leases import TIMEOUT_SECONDS, temporary_databases
 from tests.effects import model_database
 from tests.effects import model_mutants as mutants
 from tests.effects.model import EffectBounds, explore
 from tests.effects.model import EffectViolation as Violation
 from tests.effects.model import EffectWitness as Witness
-from tests.effects.model_database import NAME, STEPS
+from tests.effects.model_database import NAME, STEPS, Database
 from tests.support.slow import slow
 
 TAKEOVERS: Final = EffectBounds(intents=3, has_check=True, can_resolve=True)
@@ -247,7 +245,7 @@ def load(store, database):
         store.update(NAME, lambda old, now: job)
     elif database.lease.epoch:
         with session.transaction() as transaction:
-            changes = Changes(transaction, Recorder(is_enabled=False))
-            changes.replace_lease(LeaseRow(NAME, "", 0, 0, None), database.lease)
-            changes.replace_sink(SinkRow(NAME, 0, 0, 0, None), database.sink)
-            changes.save()
+            empty = Database(None)
+            statements.save(
+                transaction, [(empty.lease, database.lease)], [(empty.sink, database.sink)]
+            )

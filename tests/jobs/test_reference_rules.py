@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from leasekit import Done, LeaseLost, Taken, add, cancel, hold
 from leasekit.backends.base import clock, worker_id
-from leasekit.lease.client import CANCEL_OWNER, DEFAULT_RESULT
+from leasekit.lease.rules import CANCEL_OWNER, DEFAULT_RESULT
 from leases import LARGEST, FencedSink, LeaseTable, take_over
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow

@@ -5,8 +5,9 @@ import unittest
 from leasekit.jobs import transitions
 from leasekit.jobs.endings import apply_rule
 from leasekit.jobs.outcomes import Verdict, VerdictKind
-from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.client import CANCEL_OWNER, DEFAULT_RESULT
+from leasekit.jobs.reasons import NO_REASON
+from leasekit.jobs.transitions import AttemptState, JobRecord
+from leasekit.lease.rules import CANCEL_OWNER, DEFAULT_RESULT
 from leases import Lease, LeaseRow, SinkRow
 
 NOW = 10**12
@@ -18,9 +19,10 @@ NEW_JOB = JobRecord(
     due=0,
     attempts=0,
     epoch=0,
+    attempt=AttemptState.ENDED,
     worker=None,
     staging_dir=None,
-    reason=None,
+    reason=NO_REASON,
     lease=LeaseRow("a", owner="", epoch=0, deadline=0, result=None),
     sink=SinkRow("a", fence=0, epoch=0, seq=0, value=None),
 )
@@ -28,6 +30,22 @@ NEW_JOB = JobRecord(
 
 def claim(job, worker="A", *, now=NOW, max_attempts=5):
     return transitions.claim(job, now, worker=worker, max_attempts=max_attempts, ttl_ms=TTL_MS)
+
+
+def expired(job):
+    return job._replace(lease=job.lease._replace(deadline=NOW))
+
+
+def lease_of(job):
+    return Lease(job.name, job.lease.owner, job.lease.epoch, job.lease.deadline)
+
+
+def complete(job, now):
+    return transitions.complete(job, lease_of(job), now)
+
+
+def fail(job, max_attempts):
+    return apply_rule(job, NOW, FAILED, lease_of(job), max_attempts)
 
 
 class ClaimTest(unittest.TestCase):
@@ -47,14 +65,14 @@ class ClaimTest(unittest.TestCase):
         job = NEW_JOB
         delays_ms = []
         for _ in range(5):
-            job = claim(job)
+            job = expired(claim(job))
             delays_ms.append(job.due - NOW if job.due else 0)
         self.assertEqual(delays_ms, [0, 0, 0, 64_000, 256_000])  # the lease covers a short backoff
 
     def test_job_without_remaining_attempts_is_given_up(self):
-        job = claim(claim(NEW_JOB, max_attempts=1), "B", max_attempts=1)
+        job = claim(expired(claim(NEW_JOB, max_attempts=1)), "B", max_attempts=1)
         self.assertEqual((job.state, job.attempts), ("given up", 1))
-        self.assertEqual((job.reason, job.lease.owner), ("its worker died", "A"))
+        self.assertEqual((job.reason.text, job.lease.owner), ("its worker died", "A"))
 
     def test_attempt_ended_by_reconcile_does_not_count(self):
         claimed = claim(NEW_JOB)
@@ -69,7 +87,7 @@ class ClaimTest(unittest.TestCase):
 
 class AttemptOutcomeTest(unittest.TestCase):
     def test_completion_is_recorded_in_the_lease_and_the_sink(self):
-        done = transitions.complete(claim(NEW_JOB), NOW + 1)
+        done = complete(claim(NEW_JOB), NOW + 1)
         self.assertEqual(
             (done.state, done.lease.result, done.sink.value),
             ("done", DEFAULT_RESULT, DEFAULT_RESULT),
@@ -78,13 +96,13 @@ class AttemptOutcomeTest(unittest.TestCase):
 
     def test_only_a_value_from_this_attempt_becomes_the_result(self):
         claimed = claim(NEW_JOB)
-        done = transitions.complete(claimed._replace(sink=SinkRow("a", 1, 1, 7, "mine")), NOW)
+        done = complete(claimed._replace(sink=SinkRow("a", 1, 1, 7, "mine")), NOW)
         self.assertEqual((done.lease.result, done.sink), ("mine", ("a", 1, 1, 7, "mine")))
         with_old_value = claim(NEW_JOB._replace(sink=SinkRow("a", 4, 4, 0, "old")))
-        self.assertEqual(transitions.complete(with_old_value, NOW).lease.result, DEFAULT_RESULT)
+        self.assertEqual(complete(with_old_value, NOW).lease.result, DEFAULT_RESULT)
 
     def test_completion_reacquires_an_expired_lease(self):
-        done = transitions.complete(claim(NEW_JOB), NOW + TTL_MS)
+        done = complete(claim(NEW_JOB), NOW + TTL_MS)
         self.assertEqual((done.lease.epoch, done.sink.epoch, done.epoch), (2, 2, 1))
         self.assertGreater(done.lease.deadline, NOW + TTL_MS)
 
@@ -92,7 +110,7 @@ class AttemptOutcomeTest(unittest.TestCase):
         job = NEW_JOB
         delays_ms = []
         for _ in range(4):
-            job = apply_rule(claim(job), NOW, FAILED, max_attempts=9)
+            job = fail(claim(job), max_attempts=9)
             delays_ms.append(job.due - NOW)
             self.assertEqual((job.state, job.worker, job.lease.deadline), ("open", None, 0))
         self.assertEqual(delays_ms, [1000, 4000, 16_000, 64_000])
@@ -103,9 +121,7 @@ class CancelAndRetryTest(unittest.TestCase):
     def test_cancel_fences_off_the_worker(self):
         claimed = claim(NEW_JOB)._replace(staging_dir="somewhere")
         cancelled = transitions.cancel(claimed, NOW)
-        row = claimed.lease
-        lease = Lease(row.resource, row.owner, row.epoch, row.deadline)
-        self.assertFalse(cancelled.is_held_by(lease))
+        self.assertFalse(cancelled.is_held_by(lease_of(claimed)))
         self.assertEqual(
             (cancelled.state, cancelled.attempts, cancelled.staging_dir),
             ("cancelled", 0, "somewhere"),
@@ -119,7 +135,7 @@ class CancelAndRetryTest(unittest.TestCase):
         self.assertEqual(transitions.cancel(NEW_JOB, NOW), NEW_JOB._replace(state="cancelled"))
 
     def test_cancel_and_retry_leave_a_completed_job_unchanged(self):
-        done = transitions.complete(claim(NEW_JOB), NOW)
+        done = complete(claim(NEW_JOB), NOW)
         self.assertEqual(
             (transitions.cancel(done, NOW), transitions.retry(done, NOW)), (done, done)
         )
@@ -127,13 +143,14 @@ class CancelAndRetryTest(unittest.TestCase):
         self.assertEqual(transitions.retry(without_lease, NOW).state, "done")
 
     def test_retry_resets_the_attempt_count(self):
-        failed = apply_rule(claim(NEW_JOB), NOW, FAILED, max_attempts=1)
+        failed = fail(claim(NEW_JOB), max_attempts=1)
         retried = transitions.retry(failed, NOW)
         self.assertEqual(
-            (retried.state, retried.attempts, retried.due, retried.reason), ("open", 0, 0, None)
+            (retried.state, retried.attempts, retried.due, retried.reason.text),
+            ("open", 0, 0, None),
         )
 
     def test_retry_counts_a_running_attempt_as_the_first(self):
-        retried = transitions.retry(claim(claim(NEW_JOB)), NOW + 1)
+        retried = transitions.retry(claim(expired(claim(NEW_JOB))), NOW + 1)
         self.assertEqual((retried.attempts, retried.due, retried.worker), (1, 0, "A"))
         self.assertEqual(transitions.retry(claim(NEW_JOB), NOW + TTL_MS).attempts, 0)

@@ -11,8 +11,9 @@ from unittest import mock
 
 from leasekit import Cancelled, add, cancel, coroutines, hold, work
 from leasekit.backends.base import clock
-from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
+from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.backends.urls import locate
+from leasekit.lease import grants
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire
 from leasekit.lease.renewal import RenewalScheduler
@@ -137,7 +138,7 @@ class ReclaimTest(RenewalTestCase):
                 stranger,
                 held._replace(resource="none"),
             ]
-            (reclaimed,) = session.reclaim_unlocked(leases, 600_000)
+            (reclaimed,) = grants.reclaim_unlocked(session, leases, 600_000)
             self.assertIsNotNone(table.renew(reclaimed, now=clock(), ttl=1))
             self.assertEqual(
                 {row.resource: row.epoch for row in table.rows()},
@@ -185,7 +186,7 @@ class LeaseIndependenceTest(RenewalTestCase):
         self.assertIsNone(healthy.cancellation.reason)
 
     def test_leases_are_renewed_individually_if_their_batch_is_rejected(self):
-        with mock.patch.object(SQLiteSession, "renew_unlocked", side_effect=sqlite3.IntegrityError):
+        with mock.patch.object(grants, "renew_unlocked", side_effect=sqlite3.IntegrityError):
             with self.renewing("a", "b") as clients:
                 self.wait_for_renewal()
         self.assertEqual([client.cancellation.reason for client in clients], [None, None])
@@ -211,7 +212,7 @@ class RenewalFailureTest(RenewalTestCase):
         for error in MemoryError(), SystemExit():
             names = [f"{error!r}/{number}" for number in range(3)]
             with self.subTest(repr(error)), self.renewing(*names) as clients:
-                with mock.patch.object(SQLiteSession, "renew_unlocked", side_effect=error):
+                with mock.patch.object(grants, "renew_unlocked", side_effect=error):
                     for client in clients:
                         self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
                         self.assertIsInstance(client.cancellation.reason, Exception)
@@ -265,12 +266,12 @@ class RenewalFailureTest(RenewalTestCase):
     def test_released_lease_is_not_claimed_again_by_a_renewal_in_progress(self):
         started, released = threading.Event(), threading.Event()
 
-        def delayed(*arguments, renew_unlocked=SQLiteSession.renew_unlocked):
+        def delayed(*arguments, renew_unlocked=grants.renew_unlocked):
             started.set()
             released.wait(TIMEOUT_SECONDS)
             return renew_unlocked(*arguments)
 
-        with mock.patch.object(SQLiteSession, "renew_unlocked", delayed):
+        with mock.patch.object(grants, "renew_unlocked", delayed):
             with self.renewing("job") as (client,):
                 self.assertTrue(started.wait(TIMEOUT_SECONDS))
                 client.release()

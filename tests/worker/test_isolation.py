@@ -13,7 +13,6 @@ from contextvars import ContextVar
 from leasekit import LeaseLost, add, cancel, coroutines, forget, result
 from leasekit.backends.urls import locate
 from leasekit.holds.run import open_output
-from leasekit.jobs.transitions import WORKER_DIED_REASON
 from leases import LARGEST
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
@@ -79,7 +78,7 @@ class CrashTest(QueueTestCase):
             new = f"{names[0]} first/new"
             add(first, second, new)
             # A requeue clears the owner, so only the reason shows the crash.
-            self.execute(f"""UPDATE leases_queue SET attempts = 1, reason = '{WORKER_DIED_REASON}'
+            self.execute(f"""UPDATE leases_queue SET attempts = 1, reason = 'its worker died'
                 WHERE name = '{names[0]} first/crashed'""")
             self.execute(
                 f"UPDATE leases_queue SET attempts = 4 WHERE name = '{names[0]} first/last'"
@@ -125,7 +124,7 @@ class CrashTest(QueueTestCase):
 
     @slow
     def test_conflicting_jobs_do_not_pass_one_that_has_to_wait(self):
-        crashed, last = f"attempts = 1, reason = '{WORKER_DIED_REASON}'", "attempts = 1"
+        crashed, last = "attempts = 1, reason = 'its worker died'", "attempts = 1"
         for case in (
             (crashed, last, "default"),
             (last, crashed, "default"),

@@ -18,12 +18,13 @@ from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
+from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.output.publish import StagedFile
 from leasekit.queue.requeues import find_requeued
 from leasekit.worker.loop import Worker
-from leasekit.worker.outage import OutagePolicy
+from leasekit.worker.settings import check_settings
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, write_output
 from tests.support.queues import QueueTestCase, succeed
@@ -33,11 +34,20 @@ LOCKED = sqlite3.OperationalError("database is locked (database: jobs.db)")
 FULL = sqlite3.OperationalError("database or disk is full (database: jobs.db)")
 
 
-class OutagePolicyTest(QueueTestCase):
+def new_worker(sleep, warn):
+    """Return a worker that is not running."""
+    options = dict.fromkeys(("forever", "grace", "output", "limit", "db"))
+    settings = check_settings(queues=[], concurrency=1, attempts=1, ttl=30, **options)
+    worker = Worker(settings, mock.Mock(warning=warn))
+    worker.sleep = sleep
+    return worker
+
+
+class WaitingWorkerTest(QueueTestCase):
     def test_error_is_raised_after_an_hour_with_one_warning_per_outage(self):
         warnings = []
         sleeps = []
-        call = OutagePolicy(OutageView(30), sleeps.append, warnings.append).call
+        call = new_worker(sleeps.append, warnings.append).wait_out
         with (
             mock.patch("time.monotonic", lambda: 60 * len(sleeps)),
             mock.patch(
@@ -56,16 +66,16 @@ class OutagePolicyTest(QueueTestCase):
             self.assertEqual(len(warnings), 2)
 
     def test_brief_outage_is_retried_without_a_warning(self):
-        call = OutagePolicy(OutageView(30), lambda _: None, self.fail).call
+        call = new_worker(lambda _: None, self.fail).wait_out
         self.assertEqual(call(mock.Mock(side_effect=[LOCKED, FULL, "result"])), "result")
 
     def test_permanent_error_is_raised_immediately(self):
         broken = sqlite3.DatabaseError("malformed")
-        call = OutagePolicy(OutageView(30), self.fail, self.fail).call
+        call = new_worker(self.fail, self.fail).wait_out
         self.assertRaises(sqlite3.DatabaseError, call, mock.Mock(side_effect=broken))
 
     def test_leases_of_other_workers_get_a_grace_period_after_an_outage(self):
-        policy = OutagePolicy(OutageView(30), lambda _: None, self.fail)
+        worker = new_worker(lambda _: None, self.fail)
         now = mock.Mock(return_value=1)
         add("a")
         with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
@@ -74,7 +84,7 @@ class OutagePolicyTest(QueueTestCase):
             store.pending = None  # worker A has started the job
 
             def request():
-                grace_ms = policy.view.lease_grace_ms()
+                grace_ms = worker.outage.lease_grace_ms()
                 return ClaimRequest(partial(claim, worker="B"), grace_ms=grace_ms)
 
             with mock.patch("time.monotonic", now):
@@ -89,7 +99,7 @@ class OutagePolicyTest(QueueTestCase):
                     now.return_value = 41
                     return store.poll(request()).has_claimable_job
 
-                self.assertFalse(policy.call(poll), "the 40 s outage must extend the lease")
+                self.assertFalse(worker.wait_out(poll), "the 40 s outage must extend the lease")
                 # The grace period ends 5 s after the outage: a tenth of the TTL, plus 2 s.
                 for seconds, claimable in (45, False), (46, True):
                     now.return_value = seconds
@@ -167,10 +177,9 @@ class RivalAfterOutageTest(QueueTestCase):
                 self.execute("UPDATE leases_queue SET due = 0")  # skip the backoff for a crash
                 afterwards()
 
-        with mock.patch.multiple(
-            SQLiteSession,
-            transaction=fail_in_outage(transaction),
-            renew_unlocked=fail_in_outage(SQLiteSession.renew_unlocked),
+        with (
+            mock.patch.object(SQLiteSession, "transaction", fail_in_outage(transaction)),
+            mock.patch.object(grants, "renew_unlocked", fail_in_outage(grants.renew_unlocked)),
         ):
             self.assertEqual(self.work(handler, ttl=0.1, **options), [])
         return [event.event for event in history("a")]
@@ -298,7 +307,7 @@ class BriefOutageTest(QueueTestCase):
         errors = itertools.chain([LOCKED], itertools.repeat(sqlite3.IntegrityError("trigger")))
         with (
             mock.patch("leasekit.effects.store.record", side_effect=errors),
-            mock.patch("leasekit.effects.protocol.POLL_SECONDS", 0),
+            mock.patch("leasekit.backends.retry.POLL_SECONDS", 0),
         ):
             self.work(lambda held: held.name == "mail" and held.effect("send", str))
         self.assertEqual(self.jobs("state"), [("unknown",), ("done",)])

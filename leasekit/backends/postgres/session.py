@@ -7,10 +7,9 @@ releases its locks. Reads, renewals and writes of a single statement take one ro
 
 from __future__ import annotations
 
-import json
 import os
 import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
@@ -28,7 +27,6 @@ from leasekit.backends.base import (
     ServerLocation,
     Snapshot,
     Values,
-    clock,
 )
 from leasekit.backends.postgres import batches, bulk
 from leasekit.backends.postgres.dialect import render_sql
@@ -41,7 +39,7 @@ from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager, State
 from leasekit.postgres.driver import Unanswered
 from leasekit.postgres.prepared import USE_INDEXES
 from leasekit.postgres.tables import SinkOperations
-from leases import Lease, OutcomeUnknown, next_epoch
+from leases import OutcomeUnknown
 
 # Without statistics for a new table, the planner would sort all jobs to find the first.
 BEGIN_WRITE: Final = BEGIN + "SET LOCAL enable_sort = off;"
@@ -52,24 +50,6 @@ BEGIN_POLL: Final = BEGIN_SNAPSHOT + USE_INDEXES
 ALLOW_SLOW_LINK: Final[Query] = "SET LOCAL statement_timeout = '60s'", {}
 SCAN_TIMEOUT_SECONDS: Final = 600.0  # to produce each page of rows
 PLAN_FOR_ALL_ROWS: Final[Query] = "SET LOCAL cursor_tuple_fraction = 1", {}
-
-# One statement for all leases, because threads that compute delay each call into the driver.
-# The limit tells the planner how few they are.
-_EXTEND_UNLESS_LOCKED: Final = """
-UPDATE lease SET epoch = held.new_epoch, deadline = greatest(deadline, {{now}} + {{ttl_ms}})
-FROM (
-    SELECT * FROM json_to_recordset({{leases}}::json)
-    AS list (resource text, owner text, epoch bigint, new_epoch bigint) LIMIT {{count}}
-) AS held
-WHERE lease.resource = (
-    SELECT resource FROM lease AS stored
-    WHERE resource = held.resource AND owner = held.owner AND epoch = held.epoch
-    AND deadline {comparison} {{now}} AND result IS NULL {{skip_locked}}
-)
-RETURNING lease.resource, lease.owner, lease.epoch
-"""
-RENEW_UNLESS_LOCKED: Final = _EXTEND_UNLESS_LOCKED.format(comparison=">")
-RECLAIM_UNLESS_LOCKED: Final = _EXTEND_UNLESS_LOCKED.format(comparison="<=")
 
 
 class PostgresSession:
@@ -113,10 +93,7 @@ class PostgresSession:
 
     def poll(self, query: Query) -> list[Row]:
         """Run a query, without locking any row."""
-        snapshot = _run_and_commit(
-            self.backend, self._manager, BEGIN_POLL, [query], self.busy_timeout_seconds
-        )
-        return snapshot.results[0]
+        return self._run_one(BEGIN_POLL, query)
 
     def try_write(self, template: str, parameters: Parameters) -> bool:
         """Run a statement and commit. Return whether it is known to have changed a row."""
@@ -155,29 +132,13 @@ class PostgresSession:
             finally:
                 self._manager.rollback()
 
-    def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
-        """Renew any number of leases in one round trip, without waiting for row locks."""
-        new_epochs = {lease: lease.epoch for lease in leases}
-        return iter(self._extend(RENEW_UNLESS_LOCKED, new_epochs, ttl_ms))
+    def write_and_commit(self, query: Query) -> list[Row]:
+        """Send a repeatable statement with its COMMIT, so that the server never waits for us."""
+        return self._run_one(BEGIN_WRITE, query)
 
-    def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
-        """Claim expired leases again in one statement, without waiting for row locks."""
-        new_epochs = {lease: next_epoch(lease.resource, lease.epoch) for lease in leases}
-        self.leases.check_standbys()
-        return self._extend(RECLAIM_UNLESS_LOCKED, new_epochs, ttl_ms)
-
-    def _extend(self, statement: str, new_epochs: Mapping[Lease, int], ttl_ms: int) -> list[Lease]:
-        """Send the statement with its COMMIT, so that the server never waits for this thread."""
-        if not new_epochs:
-            return []
-        deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
-        records = [{**lease._asdict(), "new_epoch": epoch} for lease, epoch in new_epochs.items()]
-        leases = json.dumps(records, ensure_ascii=False)
-        query: Query = statement, {"leases": leases, "count": len(records), "ttl_ms": ttl_ms}
-        snapshot = _run_and_commit(
-            self.backend, self._manager, BEGIN_WRITE, [query], self.busy_timeout_seconds
-        )
-        return [Lease(name, owner, epoch, deadline) for name, owner, epoch in snapshot.results[0]]
+    def _run_one(self, begin_sql: str, query: Query) -> list[Row]:
+        timeout = self.busy_timeout_seconds
+        return _run_and_commit(self.backend, self._manager, begin_sql, [query], timeout).results[0]
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""

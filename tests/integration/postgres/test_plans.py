@@ -13,6 +13,7 @@ from leasekit import sql
 from leasekit.backends.urls import locate
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
+from leasekit.lease import grants
 from leasekit.postgres.prepared import MIN_USES
 from leases import Lease
 from tests.integration.support.backend import PostgresMixin
@@ -87,8 +88,8 @@ class PlanTest(PostgresMixin, HoldTestCase):
                     store.poll(request, checks_drained=True)
                     store.poll(narrowed)
             leases = [Lease(f"done/{number}", "A", 1, 1) for number in range(4)]
-            list(store.session.renew_unlocked(leases, 1000))
-            store.session.reclaim_unlocked(leases, 1000)
+            list(grants.renew_unlocked(store.session, leases, 1000))
+            grants.reclaim_unlocked(store.session, leases, 1000)
 
     def run_one_slot(self):
         self.run_jobs(1)

@@ -10,10 +10,10 @@ from unittest import mock
 import psycopg
 
 from leasekit import add, cancel, hold, result, status, work
-from leasekit.backends.postgres.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
 from leasekit.jobs.store import JobStore
+from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient
 from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
@@ -155,12 +155,12 @@ class LostReplyTest(PostgresMixin, HoldTestCase):
 
     def test_lease_that_was_claimed_again_does_not_use_up_an_attempt(self):
         add("job")
-        reclaim = PostgresSession.reclaim_unlocked
+        reclaim = grants.reclaim_unlocked
         has_lost_reply = threading.Event()
         skipped_renewals = ExitStack()  # until the lease has expired, as in a pause
         self.addCleanup(skipped_renewals.close)
         for patch in (
-            mock.patch.object(PostgresSession, "renew_unlocked", return_value=[]),
+            mock.patch.object(grants, "renew_unlocked", return_value=[]),
             mock.patch.object(LeaseClient, "renew_or_reclaim", return_value=None),
         ):
             skipped_renewals.enter_context(patch)
@@ -180,7 +180,7 @@ class LostReplyTest(PostgresMixin, HoldTestCase):
             held.lost.wait(1)  # lets the renewal thread react
             return "finished"
 
-        with mock.patch.object(PostgresSession, "reclaim_unlocked", reclaim_and_lose_reply):
+        with mock.patch.object(grants, "reclaim_unlocked", reclaim_and_lose_reply):
             self.assertEqual(work(handler, attempts=1, ttl=2), [])
         self.assertEqual(result("job"), "finished")
 

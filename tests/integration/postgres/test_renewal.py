@@ -12,6 +12,7 @@ import psycopg
 from leasekit import add, coroutines, hold, result, work
 from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
+from leasekit.lease import grants
 from leasekit.postgres.connection import ConnectionManager
 from tests.integration.support.backend import CONNECTIONS, PostgresMixin
 from tests.lease import test_renewal
@@ -123,7 +124,7 @@ class RenewUnlockedTest(RenewalTest):
         """Renew `lease` together with a held lease, and check that only the latter is extended."""
         held = self.claim("held")
         before = self.deadlines()
-        renewed = list(self.session.renew_unlocked([lease, held], 2 * HOUR_MS))
+        renewed = list(grants.renew_unlocked(self.session, [lease, held], 2 * HOUR_MS))
         after = self.deadlines()
         self.assertEqual([each.resource for each in renewed], ["held"])
         self.assertGreater(after["held"], before["held"])
@@ -153,7 +154,7 @@ class RenewUnlockedTest(RenewalTest):
     def test_deadline_is_never_shortened(self):
         lease = self.claim("job")
         before = self.deadlines()
-        self.assertEqual(len(list(self.session.renew_unlocked([lease], 1000))), 1)
+        self.assertEqual(len(list(grants.renew_unlocked(self.session, [lease], 1000))), 1)
         self.assertEqual(self.deadlines(), before)
 
 
@@ -176,6 +177,6 @@ class SlowClientTest(RenewalTest):
 
     def test_worker_gets_more_time_for_its_transactions(self):
         add("job")
-        with self.delayed_commits(), mock.patch("leasekit.worker.outage.MAX_OUTAGE_SECONDS", 10):
+        with self.delayed_commits(), mock.patch("leasekit.worker.loop.MAX_OUTAGE_SECONDS", 10):
             self.assertEqual(work(lambda held: "finished", attempts=1), [])
         self.assertEqual(result("job"), "finished")

@@ -22,6 +22,7 @@ from leasekit.errors import ServerBusy, ServerError
 from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
+from leasekit.lease import grants
 from leasekit.postgres import FencedSink, LeaseTable
 from leases import Lease, OutcomeUnknown
 from tests.integration.support.failover import FROM_WAITING, ReplicationTestCase
@@ -109,7 +110,7 @@ class RetryTest(ReplicationTestCase):
         with self.standby_away():
             for operation in (
                 lambda session: claim_job(JobStore(session)),
-                lambda session: session.reclaim_unlocked([claim.lease], 1),
+                lambda session: grants.reclaim_unlocked(session, [claim.lease], 1),
                 lambda session: session.leases.claim("job", "A", now=clock(), ttl=1),
             ):
                 self.assert_outcome_unknown(partial(locate().call, operation))

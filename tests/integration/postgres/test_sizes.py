@@ -67,7 +67,7 @@ class SlowLinkTest(PostgresMixin, HoldTestCase):
         with (
             slow_link(bytes_per_second=bytes_per_second),
             mock.patch("leasekit.backends.postgres.errors.to_server_error", AssertionError),
-            mock.patch("leasekit.worker.outage.MAX_OUTAGE_SECONDS", 0),
+            mock.patch("leasekit.worker.loop.MAX_OUTAGE_SECONDS", 0),
         ):
             self.assertEqual(work(lambda held: held.payload, concurrency=16, attempts=1), [])
             self.assertEqual(result(names[0]), payload)
@@ -86,7 +86,7 @@ class ConnectTimeoutTest(PostgresMixin, HoldTestCase):
         add("job")
         with (
             slow_link(connect_seconds=3),
-            mock.patch("leasekit.worker.outage.MAX_OUTAGE_SECONDS", 0),
+            mock.patch("leasekit.worker.loop.MAX_OUTAGE_SECONDS", 0),
         ):
             self.assertEqual(work(lambda held: None), [])
         self.assertEqual(status().counts["done"], 1)

@@ -17,6 +17,7 @@ from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
 from leasekit.jobs.new_jobs import JobOptions
 from leasekit.jobs.store import JobStore
+from leasekit.lease import grants
 from leasekit.postgres import FencedSink, LeaseTable
 from tests.integration.support.failover import ClusterTestCase
 from tests.support.holds import ROOT, run_empty_block
@@ -87,7 +88,9 @@ class OneServerTest(ClusterTestCase):
         lease = session.leases.claim("held", "A", now=2 * 10**12, ttl=1)
         self.configure("default_transaction_read_only", "on")
 
-        self.assertRaisesRegex(ServerBusy, "read-only", session.renew_unlocked, [lease], 10**13)
+        self.assertRaisesRegex(
+            ServerBusy, "read-only", grants.renew_unlocked, session, [lease], 10**13
+        )
         self.assertRaises(ServerBusy, session.leases.get, "held")
         self.assertRaises(ServerBusy, session.read, ("SELECT 1", {}))
         self.assertEqual((result("job"), leasekit.status().counts["done"]), (7, 1))
