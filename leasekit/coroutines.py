@@ -36,8 +36,8 @@ from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.pool import PooledBackend
 from leasekit.backends.retry import RetryPolicy
 from leasekit.backends.urls import locate_pooled
+from leasekit.concurrency.tasks import wait_despite_cancellation
 from leasekit.effects.calls import has_work_context
-from leasekit.effects.protected_task import wait_despite_cancellation
 from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit

@@ -87,13 +87,12 @@ _SECRETS: Final = (
     rf"""({_SECRET_NAME}(?:=|: ?|["'],\s*b?["'])|\bbearer ){_CREDENTIAL}""",
 )
 _QUERY_PARAMETER: Final = rf"(?<=[?&])([\w%]+)={_UNQUOTED}"
-_SIGNS: Final = "://", "=", "auth", "bearer", "key", "passw", "secret", "token"  # a match has one
+_SIGN: Final = re.compile("://|=|auth|bearer|key|passw|secret|token")  # each match has one
 
 
 def redact_message(text: str) -> str:
     """Replace the passwords, keys and tokens in a message with `***`, and keep the rest."""
-    lowered = text.lower()
-    if not any(sign in lowered for sign in _SIGNS):
+    if not _SIGN.search(text.lower()):
         return text  # the usual case, for which the rest would slow down short jobs
     for pattern in _SECRETS:
         text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)

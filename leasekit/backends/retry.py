@@ -5,20 +5,8 @@ renewal thread, and at most BUSY_TIMEOUT_SECONDS elsewhere. A PostgreSQL server 
 to accept a connection and to respond; see `leasekit.postgres.connection`.
 
 After a transient error, the caller tries again until the deadline of one `RetryPolicy`. The last
-try starts no later than that deadline, and runs to its end.
-
-    Caller                                  Deadline                        Module
-    a queue worker                          MAX_OUTAGE_SECONDS per outage   worker.loop
-    an effect, until its work is stopped    MAX_OUTAGE_SECONDS per commit   effects.protocol
-    `hold`, to acquire its leases           `wait`                          holds.hold
-    `hold(once=True)`, to read the job      BUSY_TIMEOUT_SECONDS            holds.hold
-    `hold`, on leaving                      `ttl` per step                  holds.hold
-    `leases run`, after the command         MAX_OUTAGE_SECONDS per step     cli.commands.run
-    `leases effect`, once it is stopped     KILL_GRACE_SECONDS              cli.commands.effect
-    renewal                                 `ttl`, once the lease expired   lease.renewal
-
-All other callers use `retry_briefly`, which gives up after the busy timeout. They include `add`,
-`status`, the setup of an output file, and cleanup.
+try starts no later than that deadline, and runs to its end. docs/reference/limits.md lists the
+deadlines. A caller that has none uses `retry_briefly`, which gives up after the busy timeout.
 
 A *conflict* means that another worker changed a row after a transaction read it. The transaction
 starts again at once, under a `ConflictLimit`.
@@ -30,11 +18,11 @@ import sqlite3
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
-from typing import Final, TypeVar, cast
+from typing import Final, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Transaction
 from leasekit.errors import ServerBusy, TransactionConflict
-from leases import TRANSIENT_SQLITE_MESSAGES, Leases, LeasesError, OutcomeUnknown, Sink
+from leases import TRANSIENT_SQLITE_MESSAGES, LeasesError, OutcomeUnknown
 
 POLL_SECONDS: Final = 0.25  # between retries, and between checks for a free lease or job
 MAX_OUTAGE_SECONDS: Final = 3600.0
@@ -169,30 +157,3 @@ def call_in_new_session(backend: Backend, operation: Callable[[Session], _Result
     """Implement `Backend.call` for a backend that keeps no connection."""
     with closing(retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))) as session:
         return operation(session)
-
-
-def retrying_tables(session: Session) -> tuple[Leases, Sink]:
-    """Return the session's tables, with `retry_briefly` applied to each of their calls.
-
-    On a server, `reconcile` commits several times, and should continue after a restart rather than
-    start again.
-    """
-    if not session.backend.is_server:
-        return session.leases, session.sink
-    table = cast(Leases, _RetryingProxy(session.leases, session.busy_timeout_seconds))
-    sink = cast(Sink, _RetryingProxy(session.sink, session.busy_timeout_seconds))
-    return table, sink
-
-
-class _RetryingProxy:
-    def __init__(self, table: Leases | Sink, seconds: float) -> None:
-        self._table = table
-        self._seconds = seconds
-
-    def __getattr__(self, name: str) -> Callable[..., object]:
-        method = getattr(self._table, name)
-
-        def call(*args: object, **kwargs: object) -> object:
-            return retry_briefly(lambda: method(*args, **kwargs), self._seconds)
-
-        return call

@@ -175,16 +175,11 @@ class _SessionLeaseTable(LeaseTable):
 
     _check_same_thread = False  # for `close`; the other callers ask `is_usable`
 
-    def query(self, statement: str, parameters: Parameters) -> list[Row]:
-        """Return the rows of a query."""
-        return self._db.query(statement, **parameters)
-
-    def execute_in_block(self, statement: str, rows: Iterable[Parameters | Values]) -> int:
-        """Run a statement for all rows in the open `together` block; return the changed row count.
-
-        Unlike the block's own SQL, the statement may change leases and fences.
-        """
-        return self._db.execute_in_block(statement, rows)
+    def __init__(self, path: str, timeout_seconds: float) -> None:
+        super().__init__(path, timeout=timeout_seconds)
+        self.query = self._db.query
+        # Unlike the SQL of a `together` block, these statements may change leases and fences.
+        self.execute_in_block = self._db.execute_in_block
 
 
 class SQLiteSession:
@@ -193,7 +188,7 @@ class SQLiteSession:
     def __init__(self, backend: SQLiteBackend, timeout_seconds: float) -> None:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
-        self.leases = _SessionLeaseTable(backend.address, timeout=timeout_seconds)
+        self.leases = _SessionLeaseTable(backend.address, timeout_seconds)
         self._thread_id = threading.get_ident()
         self._wal_path = f"{os.path.realpath(backend.address)}-wal"
         try:
@@ -217,7 +212,7 @@ class SQLiteSession:
     def read_one(self, template: str, parameters: Parameters) -> Snapshot:
         """Run a query on this connection. The caller has checked `is_usable`."""
         now = clock()
-        return Snapshot(now, [self.leases.query(render_sql(template), {**parameters, "now": now})])
+        return Snapshot(now, [self.leases.query(render_sql(template), **parameters, now=now)])
 
     def poll(self, query: Query) -> list[Row]:
         """Run a query."""

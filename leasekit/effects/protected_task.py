@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Coroutine
-from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from leasekit.effects.calls import POLL_SECONDS, Calls
@@ -26,8 +25,7 @@ class ProtectedTask(asyncio.Task[_Result]):
 
     async def join(self) -> _Result:
         """Return the task's result. Cancelling this coroutine does not cancel the task."""
-        # Not shield(): since Python 3.14 it logs any exception raised after a cancellation.
-        await asyncio.wait([self])
+        await asyncio.wait([self])  # as in `wait_despite_cancellation`
         return self.result()
 
     def cancel(self, msg: object = None) -> bool:
@@ -47,19 +45,6 @@ class ProtectedTask(asyncio.Task[_Result]):
             super().cancel()
         else:
             self.get_loop().call_later(POLL_SECONDS, self._cancel_when_overdue, waiting_since)
-
-
-async def wait_despite_cancellation(future: asyncio.Future[_Result]) -> _Result:
-    """Return a future's result. A cancellation takes effect only once the future is done."""
-    try:
-        await asyncio.wait([future])  # as in `ProtectedTask.join`
-    except asyncio.CancelledError:
-        while not future.done():
-            with suppress(asyncio.CancelledError):
-                await asyncio.wait([future])
-        future.exception()  # asyncio would log an exception that is never retrieved
-        raise
-    return future.result()
 
 
 def _forget(task: asyncio.Task[Any]) -> None:

@@ -16,7 +16,7 @@ from leasekit.effects.backlog import Backlog
 from leasekit.effects.calls import ADMITTED, Action, ActiveCall, Calls, EndCheck, Phase
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
-from leasekit.jobs.lock_waits import MIN_WAIT_SECONDS, LockWaits, Waits
+from leasekit.jobs.lock_waits import MIN_WAIT_SECONDS, Blockage, Waits
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.renewal import RenewalScheduler
 from leases import LeaseLost
@@ -48,6 +48,7 @@ class WriteGate:
         list_child_waits: Returns the seconds that each database call of a child process has taken.
         database_waits: The calls to the lease database.
         lock_waits: The calls of `fence` that have yet to get their lock.
+        report_blockage: Receives the blockage for which `fence` keeps waiting, and then None.
     """
 
     def __init__(
@@ -72,7 +73,8 @@ class WriteGate:
         self.states: dict[type, Any] = {}
         self.list_child_waits: Callable[[], list[float]] = list
         self.database_waits = Waits()
-        self.lock_waits = LockWaits()
+        self.lock_waits = Waits()
+        self.report_blockage: Callable[[Blockage | None], None] = lambda blockage: None
         self._has_raised = False
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:

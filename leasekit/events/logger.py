@@ -55,19 +55,9 @@ def redirect_events(listener: Listener) -> Iterator[None]:
         _listeners.pop()
 
 
-@cache  # once for each database
-def warn_of_missing_history(address: str) -> None:
-    """Report that this role works without recording events."""
-    get_logger().warning(
-        "history is not recorded in %s: this role cannot create or write the table leases_event; "
-        "see docs/operations/history.md",
-        address,
-    )
-
-
 @cache
 def warn_once(message: str, *args: str) -> None:
-    """Log a warning about the user's code, unless this process has logged the same one."""
+    """Log a warning, unless this process has logged the same one."""
     get_logger().warning(message, *args)
 
 

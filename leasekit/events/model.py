@@ -71,13 +71,9 @@ class NewEvent(NamedTuple):
     detail: str = ""
     traceback: str = ""  # from `format_traceback`; stored, but not logged
 
-    def with_kind(self, kind: EventKind, detail: str = "") -> NewEvent:
-        """Return another event of the same attempt."""
-        return NewEvent(self.name, self.epoch, self.worker, kind, detail)
-
     def clean_detail(self) -> str:
         """Return the detail without passwords, and of bounded length."""
-        return storable_text(self.detail, MAX_DETAIL_LENGTH)
+        return self.detail and storable_text(self.detail, MAX_DETAIL_LENGTH)
 
 
 def is_problem(kind: str, detail: str) -> bool:

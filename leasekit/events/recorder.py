@@ -10,10 +10,14 @@ from weakref import WeakKeyDictionary
 from leasekit.backends.base import Row, Session, Transaction, Values
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.events import sql
-from leasekit.events.logger import log_event, warn_of_missing_history
+from leasekit.events.logger import log_event, warn_once
 from leasekit.events.model import TRACEBACK_SEPARATOR, NewEvent
 
 PRUNING_INTERVAL: Final = sql.PAGE_SIZE // 2  # events, so that pruning outpaces recording
+NO_HISTORY_WARNING: Final = (
+    "history is not recorded in %s: this role cannot create or write the table leases_event; "
+    "see docs/operations/history.md"
+)
 _COLUMNS: Final = "recorded_at", "name", "epoch", "worker", "kind", "detail"
 
 
@@ -57,7 +61,7 @@ def recorder_for(session: Session) -> Recorder:
     if session not in _recorders:
         is_enabled = _prepare_tables(session)
         if not is_enabled:
-            warn_of_missing_history(session.backend.address)
+            warn_once(NO_HISTORY_WARNING, session.backend.address)
         _recorders[session] = Recorder(is_enabled=is_enabled)
     return _recorders[session]
 

@@ -23,11 +23,10 @@ from leasekit.durations import check_times, wait_seconds
 from leasekit.effects.backlog import Backlog
 from leasekit.effects.calls import has_work_context
 from leasekit.effects.write_gate import WorkKind, WriteGate
-from leasekit.errors import Closed, Taken
+from leasekit.errors import Cancelled, Changed, Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.logger import log_event
-from leasekit.events.model import NewEvent
-from leasekit.holds.ending import describe_failure
+from leasekit.events.model import EndingKind, NewEvent, describe_rejection
 from leasekit.holds.held import Held, enter_work, leave_work
 from leasekit.holds.late_teardown import warn_if_response_was_sent
 from leasekit.holds.own_holder import OwnHolderWatch
@@ -35,7 +34,8 @@ from leasekit.holds.run import UserCodeRun, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
 from leasekit.lease.renewal import RenewalScheduler
-from leases import check_name
+from leasekit.lease.rules import result_of
+from leases import LeaseLost, check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.output.publish import StagedFile
@@ -271,16 +271,28 @@ class HoldContextManager:
     def _describe_ending(self, client: LeaseClient, error: BaseException | None) -> NewEvent:
         if error is None or self._is_finished:
             return client.new_event("succeeded", self._user_code.describe_success())
-        kind, detail = describe_failure(
-            error,
-            self._cancellation.reason if self._has_started else None,
-            describe_error=self.describe_error,
-            has_started=self._has_started,
-            has_output=self.output is not None,
-            published=self._user_code.published_name() if self._has_started else "",
-        )
+        kind, detail = self._describe_failure(error)
         traceback = format_traceback(error) if kind == "failed" else ""
         return client.new_event(kind, detail)._replace(traceback=traceback)
+
+    def _describe_failure(self, error: BaseException) -> tuple[EndingKind, str]:
+        """Prefer the reason for `held.lost`, because work that is told to stop fails in any way."""
+        reason = self._cancellation.reason if self._has_started else None
+        published = self._user_code.published_name() if self._has_started else ""
+        if isinstance(reason, TimeoutError):
+            return "timed_out", str(reason)
+        if isinstance(cause := reason or error, LeaseLost):
+            is_cancelled, has_output = isinstance(cause, Cancelled), self.output is not None
+            return "rejected", describe_rejection(
+                is_cancelled=is_cancelled, has_output=has_output, published=published
+            )
+        if isinstance(error, Changed):
+            return "rejected", str(error)
+        if isinstance(error, Taken) and not self._has_started:
+            return "skipped", str(error)
+        kind: EndingKind = "failed" if isinstance(error, Exception) else "interrupted"
+        prefix = f"published {published}, and then: " if published else ""
+        return kind, prefix + self.describe_error(error)
 
     def __exit__(
         self,
@@ -426,7 +438,12 @@ def _check_intents(client: LeaseClient) -> None:
 
 
 def _complete(client: LeaseClient, event: NewEvent) -> bool:
-    """Record completion with its event. Return False if the lease expired."""
+    """Store the result, and record completion with its event. Return False if the lease expired."""
     from leasekit.effects import intents
 
-    return client.complete(partial(intents.complete_hold, event=event))
+    name = client.lease.resource
+    with client.usable_session() as session:
+        result = result_of(session.sink.get(name), client.initial_epoch)
+        if session.sink.write(name, client.lease.epoch, result) == "stale":
+            raise client.describe_loss()
+        return intents.complete_hold(session, client.lease, result, event=event)

@@ -17,8 +17,7 @@ from leases import LeaseRow
 
 FINAL_KINDS: Final[dict[str, JobKind]] = {"given up": "given_up", "unknown": "unknown"}
 
-# Takes a job before and after a transaction, or None twice if the name is not a job.
-Describe = Callable[[JobRecord | None, JobRecord | None], list[NewEvent]]
+Describe = Callable[[JobRecord, JobRecord], list[NewEvent]]  # takes a job before and after
 
 
 def claim_event(old: JobRecord, new: JobRecord, now: int) -> NewEvent:
@@ -28,8 +27,8 @@ def claim_event(old: JobRecord, new: JobRecord, now: int) -> NewEvent:
         return event
     if old.attempt is not AttemptState.ENDED:  # `reconcile` or a hold has ended its lease
         worker = old.worker or "a worker"
-        return event.with_kind("taken_over", f"from {worker}, whose lease had ended")
-    return event if new.attempts == 1 else event.with_kind("started", f"attempt {new.attempts}")
+        return event._replace(kind="taken_over", detail=f"from {worker}, whose lease had ended")
+    return event if new.attempts == 1 else event._replace(detail=f"attempt {new.attempts}")
 
 
 def final_event(job: JobRecord) -> NewEvent:
@@ -38,11 +37,9 @@ def final_event(job: JobRecord) -> NewEvent:
     return NewEvent(job.name, job.epoch, worker_id(), FINAL_KINDS[job.state], detail)
 
 
-def describe_cancel(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
+def describe_cancel(old: JobRecord, new: JobRecord) -> list[NewEvent]:
     """Return the event for `cancel`, unless the job was done or already cancelled."""
-    if old is None or new is None or new.state != "cancelled":
-        return []
-    if old.state == "cancelled" and old.lease.deadline == 0:
+    if new.state != "cancelled" or (old.state == "cancelled" and old.lease.deadline == 0):
         return []
     return [cancel_event(old.lease)]
 
@@ -53,15 +50,15 @@ def cancel_event(lease: LeaseRow) -> NewEvent:
     return NewEvent(lease.resource, lease.epoch, worker_id(), "cancelled", detail)
 
 
-def describe_revival(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
+def describe_revival(old: JobRecord, new: JobRecord) -> list[NewEvent]:
     """Return the event for a job that is open again because an attempt was uncounted."""
-    events = describe_retry(old, new) if old and old.state == "given up" else []
+    events = describe_retry(old, new) if old.state == "given up" else []
     return [event._replace(detail=REOPENED_DETAIL) for event in events]
 
 
-def describe_retry(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
+def describe_retry(old: JobRecord, new: JobRecord) -> list[NewEvent]:
     """Return the event for `retry`, if it changed the job."""
-    if old is None or new is None or new == old or new.state != "open":
+    if new == old or new.state != "open":
         return []
     detail = "attempt count reset" if old.state == "open" else f"it was {old.state}"
     return [NewEvent(old.name, old.lease.epoch, worker_id(), "retried", detail)]

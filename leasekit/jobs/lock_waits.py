@@ -79,13 +79,3 @@ class Waits:
     def is_waiting(self) -> bool:
         """Return whether any such block has lasted too long for a call that is not held up."""
         return any(time.monotonic() - each >= MIN_WAIT_SECONDS for each in self._starts.copy())
-
-
-class LockWaits(Waits):
-    """The waits of `fence`.
-
-    Attributes:
-        report: Receives the blockage for which `fence` keeps waiting, or None once it has a lock.
-    """
-
-    report: Callable[[Blockage | None], None] = staticmethod(lambda blockage: None)

@@ -18,10 +18,7 @@ from leasekit.lease import statements
 from leases import LeaseRow, SinkRow
 
 _ATTEMPT_STATES: Final = {None: AttemptState.ENDED, schema.UNCOUNTED_OWNER: AttemptState.UNCOUNTED}
-_JOB_QUERIES: Final = [
-    f"{{frequent}} {template}"
-    for template in (sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK, sql.GET_OPEN_INTENT)
-]
+_JOB_QUERIES: Final = [f"{{frequent}} {each}" for each in (sql.LOCK_JOB, sql.GET_LEASE_AND_SINK)]
 
 _Result = TypeVar("_Result")
 
@@ -40,25 +37,20 @@ def transact(
 
 
 def job_queries(name: str) -> list[Query]:
-    """Return the queries that lock a job's row, and read its lease, sink row and intents."""
+    """Return the queries that lock a job's row, and then read its lease, sink row and intents."""
     return [(template, {"name": name}) for template in _JOB_QUERIES]
 
 
 def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
-    """Combine the results of one or more calls of `job_queries` as a LEFT JOIN would."""
-    nulls = [(None, None, None, None)]
-    groups = zip(*[iter(results)] * len(_JOB_QUERIES), strict=True)
-    jobs: list[JobRecord | None] = []
-    for job, lease, sink, intent in groups:
-        columns = chain(*job, *(lease or nulls), *(sink or nulls), *intent)
-        jobs.append(parse_job(columns)[0] if job else None)
-    return jobs
+    """Parse the results of `job_queries` for each name. One that is not a job yields None."""
+    pairs = zip(results[::2], results[1::2], strict=True)
+    return [parse_job(chain(*job, *others))[0] if job else None for job, others in pairs]
 
 
 def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
     """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
     name, state, due, attempts, epoch, owner, place, reason, ready_at, *rest = row
-    holder, lease_epoch, deadline, result, fence, sink_epoch, seq, value, intent, *rest = rest
+    lease, sink, (open_intent, *rest) = parse_lease_and_sink(name, rest)
     job = JobRecord(
         name,
         state,
@@ -69,12 +61,19 @@ def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
         owner or None,
         place,
         decode_reason(reason),
-        LeaseRow(name, holder or "", lease_epoch or 0, deadline or 0, result),  # NULL if missing
-        SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value),
+        lease,
+        sink,
         ready_at,
-        intent,
+        open_intent,
     )
     return job, rest
+
+
+def parse_lease_and_sink(name: str, row: Iterable[Any]) -> tuple[LeaseRow, SinkRow, list[Any]]:
+    """Parse that part of the columns, which are NULL for a missing row. Also return the rest."""
+    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value, *rest = row
+    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
+    return lease, SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value), rest
 
 
 def stored_owner(job: JobRecord) -> str | None:

@@ -59,7 +59,11 @@ lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 """
 LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
-GET_SINK: Final = "SELECT fence, epoch, seq, value FROM sink WHERE resource = {name}"
+_FROM_NAME: Final = """
+FROM (SELECT 1) AS only_row
+LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {name}
+"""
+GET_LEASE_AND_SINK: Final = f"SELECT {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}) {_FROM_NAME}"
 GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
 """
@@ -313,7 +317,7 @@ HAS_EFFECT_TABLE: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EFFECT_TABLE
 HAS_EFFECTS: Final = "SELECT 1 FROM leases_effect LIMIT 1"
 LOCK_LEASE: Final = GET_LEASE + " {for_update}"
 # In the order in which the queue updates these rows.
-LOCK_NAME: Final = LOCK_JOB, GET_SINK + " {for_update}", LOCK_LEASE
+LOCK_NAME: Final = LOCK_JOB, "SELECT 1 FROM sink WHERE resource = {name} {for_update}", LOCK_LEASE
 _EFFECT_COLUMNS: Final = """
 operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
 effect.epoch, call_id, effect.result_error, effect.result
@@ -326,10 +330,7 @@ SELECT job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
     {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}} AND NOT {_HAS_NO_CALL}),
     {_EFFECT_COLUMNS}
-FROM (SELECT 1) AS only_row
-LEFT JOIN leases_queue AS job ON job.name = {{name}}
-LEFT JOIN lease ON lease.resource = {{name}}
-LEFT JOIN sink ON sink.resource = {{name}}
+{_FROM_NAME} LEFT JOIN leases_queue AS job ON job.name = {{name}}
 LEFT JOIN leases_effect AS effect ON effect.name = {{name}} AND effect.step = {{step}}
 """
 _NEW_STEP: Final = """

@@ -35,11 +35,11 @@ from leasekit.jobs.endings import NO_EVIDENCE, Decision, Ending, Evidence, decid
 from leasekit.jobs.events import Describe, cancel_event
 from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
 from leasekit.jobs.outcomes import NO_RESULT, Verdict, VerdictKind
-from leasekit.jobs.rows import Changes, job_queries, join_jobs, transact
+from leasekit.jobs.rows import Changes, job_queries, join_jobs, parse_lease_and_sink, transact
 from leasekit.jobs.search import Search, SearchAction
 from leasekit.jobs.transitions import AttemptState, JobRecord, Transition
 from leasekit.lease import rules, statements
-from leases import LARGEST, LeaseRow, SinkRow
+from leases import LARGEST, LeaseRow
 
 
 class JobUpdate(NamedTuple):
@@ -229,16 +229,15 @@ class JobStore:
 
         def apply(transaction: Transaction) -> JobUpdate:
             (old,) = join_jobs(transaction.results)
-            if old and only_if and not only_if(old):
+            if old is None or (only_if and not only_if(old)):
                 return JobUpdate(old, [])
-            new = old and transition(old, transaction.now)
+            new = transition(old, transaction.now)
             events = describe(old, new) if describe else []
             changes = Changes(transaction, self._recorder)
-            if old and new:
-                changes.replace_job(old, new)
+            changes.replace_job(old, new)
             changes.add_events(events)
             changes.save()
-            if if_open and new and new.is_open():
+            if if_open and new.is_open():
                 transaction.execute(if_open, {"name": name})
             return JobUpdate(new, events)
 
@@ -252,15 +251,14 @@ class JobStore:
         """Fence off the holder of a name that is not a job. Return the stored lease row, if any."""
 
         def apply(transaction: Transaction) -> tuple[LeaseRow | None, NewEvent | None]:
-            _, lease_rows, sink_rows, _ = transaction.results
             (job,) = join_jobs(transaction.results)  # it may have been added in the meantime
-            if not lease_rows or (job and job.attempt is not AttemptState.ENDED):
+            _, (columns,) = transaction.results
+            lease, sink, _ = parse_lease_and_sink(name, columns)
+            if not lease.epoch or (job and job.attempt is not AttemptState.ENDED):
                 return None, None
-            lease = LeaseRow(name, *lease_rows[0])
             # An expired lease is revoked too, because its holder may only be paused.
             if lease.result is not None or lease.deadline == 0:
                 return lease, None
-            sink = SinkRow(name, *sink_rows[0]) if sink_rows else SinkRow(name, 0, 0, 0, None)
             new_lease, new_sink = rules.revoke(lease, sink)
             statements.save(transaction, [(lease, new_lease)], [(sink, new_sink)])
             event = cancel_event(lease)

@@ -15,7 +15,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
-from leasekit.concurrency.private_loop import run_on_private_loop
+from leasekit.concurrency.tasks import run_on_private_loop
 from leasekit.concurrency.threads import are_threads_greenlets
 from leasekit.sql.adapters import adapt
 from leasekit.sql.adapters.base import Adapter

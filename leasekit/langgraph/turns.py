@@ -15,9 +15,10 @@ from typing import Any, Final, Protocol
 
 from leasekit.backends.base import FILE_SCHEME, Session, clock
 from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.concurrency.tasks import wait_despite_cancellation
 from leasekit.effects import protocol, store
 from leasekit.effects.binding import INHERITED_EPOCH
-from leasekit.effects.protected_task import ProtectedTask, wait_despite_cancellation
+from leasekit.effects.protected_task import ProtectedTask
 from leasekit.effects.step_call import StepCall
 from leasekit.errors import GiveUp, Retry
 from leasekit.holds.held import Held, gate_of

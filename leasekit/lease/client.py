@@ -1,9 +1,9 @@
-"""Acquire, confirm, complete and release one lease. `renewal` decides when to renew it."""
+"""Acquire, confirm and release one lease. `renewal` decides when to renew it."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 
@@ -14,7 +14,7 @@ from leasekit.events.logger import log_event
 from leasekit.events.model import EventKind, NewEvent
 from leasekit.lease import grants
 from leasekit.lease.cancellation import Cancellation
-from leasekit.lease.rules import CANCEL_OWNER, is_current, is_same_grant, result_of
+from leasekit.lease.rules import CANCEL_OWNER, is_current, is_same_grant
 from leases import Lease, LeaseLost, LeaseRow, Leases
 
 
@@ -132,18 +132,6 @@ class LeaseClient:
         """Read the latest epoch, and return the exception that reports the lease as lost."""
         with self.usable_session() as session:
             return loss_error(self.lease, session.leases.get(self.lease.resource))
-
-    def complete(self, record: Callable[[Session, Lease, str], bool]) -> bool:
-        """Write the result to the sink, and call `record` with it to complete the lease.
-
-        Return False if the lease expired.
-        """
-        with self.usable_session() as session:
-            resource = self.lease.resource
-            result = result_of(session.sink.get(resource), self.initial_epoch)
-            if session.sink.write(resource, self.lease.epoch, result) == "stale":
-                raise self.describe_loss()
-            return record(session, self.lease, result)
 
     def abandon(self, reason: Exception) -> None:
         """Stop renewing a lease that cannot be kept, and cancel the work."""

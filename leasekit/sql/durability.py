@@ -11,12 +11,12 @@ import os
 import weakref
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final
 
 from leasekit.effects.calls import ActiveCall, enclosing_calls
 from leasekit.effects.write_gate import WriteGate
-from leasekit.events.logger import get_logger
+from leasekit.events.logger import warn_once
 from leasekit.output.durability import syncing
 from leasekit.replication import WAIT_CANCELLED, WAIT_FUNCTION
 from leases import OutcomeUnknown
@@ -25,15 +25,19 @@ OFF: Final = 0  # values of PRAGMA synchronous
 FULL: Final = 2
 EXTRA: Final = 3
 UNSUPPORTED_SYNC: Final = errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP
+WARNING: Final = (
+    "fenced transactions in %r are not durable with %s: after a power failure, work can be "
+    "recorded as done although its rows are lost"
+)
 
 
 def protect_file(gate: WriteGate, file: str, settings: Sequence[Any]) -> None:
     """Make a SQLite transaction durable, given the last columns of LOCK_FENCE."""
     synchronous, journal_mode = settings[0], os.fsdecode(settings[1])
     if synchronous == OFF:
-        _warn_once(file, "PRAGMA synchronous = OFF")
+        warn_once(WARNING, file, "PRAGMA synchronous = OFF")
     elif journal_mode in ("off", "memory"):
-        _warn_once(file, f"PRAGMA journal_mode = {journal_mode.upper()}")
+        warn_once(WARNING, file, f"PRAGMA journal_mode = {journal_mode.upper()}")
     elif journal_mode == "delete" and synchronous < EXTRA:  # deleting the journal is the commit
         gate.add_commit_check(enclosing_calls.get(), file, partial(_sync, os.path.dirname(file)))
     elif synchronous < FULL:
@@ -51,7 +55,7 @@ def _sync(path: str) -> OSError | None:
     except OSError as error:
         if error.errno not in UNSUPPORTED_SYNC:
             return error
-        _warn_once(path, f"a file system that refuses the sync ({error.strerror})")
+        warn_once(WARNING, path, f"a file system that refuses the sync ({error.strerror})")
     return None
 
 
@@ -59,7 +63,7 @@ def protect_server(gate: WriteGate, driver: Any, settings: Sequence[Any]) -> Non
     """Watch a PostgreSQL transaction, given the last columns of LOCK_FENCE."""
     database, has_fsync, has_standbys, *_ = settings
     if not has_fsync:
-        _warn_once(os.fsdecode(database), "fsync = off")
+        warn_once(WARNING, os.fsdecode(database), "fsync = off")
     if has_standbys:
         if driver not in _listeners:
             _listeners[driver] = _WarningListener(driver)
@@ -88,13 +92,3 @@ class _WarningListener:
 
 
 _listeners: Final[weakref.WeakKeyDictionary[object, _WarningListener]] = weakref.WeakKeyDictionary()
-
-
-@cache
-def _warn_once(database: str, cause: str) -> None:
-    get_logger().warning(
-        "fenced transactions in %r are not durable with %s: after a power failure, work can be "
-        "recorded as done although its rows are lost",
-        database,
-        cause,
-    )

@@ -140,7 +140,7 @@ async def _admit(
         raise ValueError(waiting.AUTOCOMMIT_MESSAGE)
     if transaction_id:
         state.lock_ids[connection.identity] = transaction_id
-    gate.lock_waits.report(None)
+    gate.report_blockage(None)
     file = os.fsdecode(location) if adapter.engine == "sqlite" else ""
     _refuse_lease_database(file, gate.session.backend)
     # An in-memory database has no location, and belongs to its connection.

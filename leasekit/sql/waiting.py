@@ -121,7 +121,7 @@ class ServerLock:
 
     def _report(self, blockage: Blockage, *, is_own: bool) -> None:
         if not is_own:
-            self._gate.lock_waits.report(blockage)
+            self._gate.report_blockage(blockage)
         if not self._has_warned:
             self._has_warned = True
             name = self._gate.client.lease.resource

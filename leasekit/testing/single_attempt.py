@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import copy_context
@@ -24,7 +24,7 @@ from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.store import QueueStep
 from leasekit.jobs.transitions import JobRecord
 from leasekit.worker.async_executor import AsyncExecutor
-from leasekit.worker.dispatch import Handler, combine, combine_async
+from leasekit.worker.dispatch import combine, combine_async
 from leasekit.worker.inline_executor import InlineExecutor
 from leasekit.worker.loop import Worker
 from leasekit.worker.settings import WorkerSettings, check_settings
@@ -56,18 +56,20 @@ def attempt_settings(output: str | os.PathLike[str] | None, db: DatabaseArgument
     return settings._replace(busy_timeout_seconds=BUSY_TIMEOUT_SECONDS)
 
 
-def run_attempt(handler: Handler, name: str, settings: WorkerSettings) -> AttemptResult:
+def run_attempt(
+    handler: Callable[[Held], Any], name: str, settings: WorkerSettings
+) -> AttemptResult:
     """Claim the job `name`, even if it is not due, and run `handler` as `work` does."""
     errors = _ErrorCollector()
     worker = _SingleAttemptWorker(name, settings, errors)
 
     def call(held: Held) -> object:
         with errors.watching():
-            return combine(_ForAnyQueue(handler), None)(held)
+            return combine({held.queue: handler}, None)(held)
 
     async def call_async(held: Held) -> object:
         with errors.watching():
-            return await combine_async(_ForAnyQueue(handler), None)(held)
+            return await combine_async({held.queue: handler}, None)(held)
 
     async def run_async() -> None:
         await AsyncExecutor(worker, call_async).run()
@@ -88,16 +90,6 @@ def _has_running_loop() -> bool:
     except RuntimeError:
         return False
     return True
-
-
-class _ForAnyQueue(dict[str, Any]):
-    """Maps every queue to the same handler."""
-
-    def __init__(self, handler: Handler) -> None:
-        self._handler = handler
-
-    def __missing__(self, queue: str) -> Handler:
-        return self._handler
 
 
 class _ErrorCollector:
@@ -155,11 +147,11 @@ class _SingleAttemptWorker(Worker):
         def claim_if_free(job: JobRecord, now: int) -> JobRecord:
             return self._claim(job, now) if job.is_open() and job.lease.deadline <= now else job
 
-        def describe(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
-            return [claim_event(old, new, clock())] if old and new and new.epoch > old.epoch else []
+        def describe(old: JobRecord, new: JobRecord) -> list[NewEvent]:
+            return [claim_event(old, new, clock())] if new.epoch > old.epoch else []
 
         store = self._open_store()
-        deadline = clock() + self._settings.ttl_ms
+        deadline = clock() + self.settings.ttl_ms
         ((queue, payload),) = store.session.read((sql.GET_INPUT, {"name": self._name})).results[0]
         job, events = store.update(self._name, claim_if_free, describe)
         if job is None or not events:

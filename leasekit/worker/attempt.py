@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, Final
+from typing import Final, Protocol, TypeVar
 
 from leasekit.backends.base import clock
 from leasekit.backends.outage import OutageView
@@ -36,9 +36,9 @@ from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.worker import exits
-from leasekit.worker.closed_connections import CLOSED_REASON, ConnectionWatch
-from leasekit.worker.descriptors import SHORTAGE_REASON, DescriptorWatch
 from leasekit.worker.exits import HandlerExit
+from leasekit.worker.faults import FaultWatch
+from leasekit.worker.reporting import Reporter
 from leasekit.worker.settings import WorkerSettings
 from leases import LeaseLost
 
@@ -49,6 +49,24 @@ LIMIT_PASSED: Final = Blockage("its limit passed while it waited for its fence",
 SKIPPED: Final = Verdict(VerdictKind.SKIPPED, "it is a directory that contains other jobs")
 PROVISIONAL: Final = Verdict(VerdictKind.PROVISIONAL)
 
+_Result = TypeVar("_Result")
+
+
+class WorkerServices(Protocol):
+    """What a `Worker` provides to all its attempts."""
+
+    settings: WorkerSettings
+    reporter: Reporter
+    scheduler: RenewalScheduler
+    shared_session: SharedSession
+    backlog: Backlog
+    outage: OutageView
+    faults: FaultWatch
+    stop_at: float
+
+    def wait_out(self, operation: Callable[[], _Result]) -> _Result:
+        """Retry a database call during an outage."""
+
 
 class Attempt:
     """The worker calls `start`, `conclude`, `ending` and `close`, in that order.
@@ -58,6 +76,7 @@ class Attempt:
 
     Attributes:
         claimed: The job, as the claim stored it.
+        client: Its lease, which the worker renews until `ending` or `close`.
         held: What the handler receives.
         verdict: None until it is fixed.
         exit: How the handler ended, or None while it runs. It can outlast a timeout.
@@ -71,20 +90,7 @@ class Attempt:
 
     held: Held
 
-    def __init__(
-        self,
-        claim: Claim,
-        settings: WorkerSettings,
-        store: JobStore,
-        scheduler: RenewalScheduler,
-        session: SharedSession,
-        backlog: Backlog,
-        outage: OutageView,
-        wait_out: Callable[[Callable[[], Any]], Any],
-        descriptors: DescriptorWatch,
-        connections: ConnectionWatch,
-        warn: Callable[[str], None],
-    ) -> None:
+    def __init__(self, claim: Claim, store: JobStore, worker: WorkerServices) -> None:
         self.name = claim.job.name
         self.queue = claim.queue
         self.claimed = claim.job
@@ -99,29 +105,22 @@ class Attempt:
         self._is_interrupted = False
         self._verdict_lock = threading.Lock()
         self._payload = claim.payload
-        self._settings = settings
         self._store = store
-        self._scheduler = scheduler
-        self._outage = outage
-        self._wait_out = wait_out
-        self._descriptors = descriptors
-        self._connections = connections
-        self._warn = warn
+        self._worker = worker
+        self._settings = settings = worker.settings
         self._cancellation = Cancellation()
-        self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
-        self._gate = WriteGate(self._client, session, scheduler, "job", backlog)
-        self._gate.lock_waits.report = blocked.ReasonWriter(claim.job, session).report
+        self.client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
+        session = worker.shared_session
+        self._gate = WriteGate(self.client, session, worker.scheduler, "job", worker.backlog)
+        self._gate.report_blockage = blocked.ReasonWriter(claim.job, session).report
         self.calls = self._gate.calls
+        self.calls.stop_at = lambda: worker.stop_at
         self._user_code = UserCodeRun(
             self.name, self._gate, self._cancellation, settings.limit_seconds
         )
         self._cleanup = ExitStack()  # of the output file and the timer
 
     # ---- Starting
-
-    def start_renewal(self) -> None:
-        """Keep the lease until the verdict is about to be recorded, or the worker closes."""
-        self._scheduler.add(self._client)
 
     def start(self) -> None:
         """Set up the payload and the output, or else end the attempt without its handler."""
@@ -132,7 +131,7 @@ class Attempt:
             payload = values.decode("the payload", self._payload)
             self._set_up_output()
         except Exception as error:
-            self._outage.note_error(error)
+            self._worker.outage.note_error(error)
             self.end(_describe_setup_error(error))
             return
         self.held = self._user_code.start()
@@ -168,26 +167,26 @@ class Attempt:
         output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
         output.follows_other_work = self.claimed.epoch > 1  # `cancel` removes the directories
         output.index = pattern.index
-        output.warn = self._warn
+        output.warn = self._worker.reporter.warning
 
         file_client = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
         self._cleanup.callback(file_client.release)
-        if self._client.lease.deadline <= clock():
+        if self.client.lease.deadline <= clock():
             # Another worker may have completed the job during a pause. If this one then crashed, no
             # later holder would remove its staging directory.
-            self._client.confirm()
-        self._scheduler.add(file_client)
+            self.client.confirm()
+        self._worker.scheduler.add(file_client)
         self._user_code.stage_output(output, file_client, self._cleanup)
 
         # `cancel` removes the stored directory, which is the wrong one if the file is a symlink.
         if output.staging_dir != os.path.realpath(stored_dir):
-            lease = self._client.lease
+            lease = self.client.lease
 
             def set_staging_dir(job: JobRecord, now: int) -> JobRecord:
                 is_current = job.is_running_under(lease)
                 return job._replace(staging_dir=output.staging_dir) if is_current else job
 
-            job, _ = self._wait_out(partial(self._store.update, self.name, set_staging_dir))
+            job, _ = self._worker.wait_out(partial(self._store.update, self.name, set_staging_dir))
             if job is None or not job.is_held_by(lease):
                 raise loss_error(lease, job.lease if job else None)
 
@@ -228,10 +227,8 @@ class Attempt:
 
     def _find_other_cause(self, error: BaseException | None) -> HandlerExit | None:
         """Describe a failure that is not the job's fault, and so uses no attempt."""
-        if self._descriptors.note_failure():
-            return HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
-        if self._connections.note_failure(error, self._created_at):
-            return HandlerExit(Verdict(VerdictKind.STOPPED, CLOSED_REASON))
+        if fault := self._worker.faults.explain_failure(error, self._created_at):
+            return HandlerExit(Verdict(VerdictKind.STOPPED, fault))
         if blockage := find_other_locker(error, self._settings.backend):
             return exits.blocked(blockage, error)
         return None
@@ -274,7 +271,7 @@ class Attempt:
         """Return whether the lease could not be renewed, or was then lost, because of an outage."""
         reason = self._cancellation.reason
         if isinstance(reason, LeaseLost):
-            return self._outage.last_error_ms >= self._client.renewed_at_ms
+            return self._worker.outage.last_error_ms >= self.client.renewed_at_ms
         return reason is not None and is_transient(reason)
 
     # ---- After the verdict
@@ -300,8 +297,8 @@ class Attempt:
         """Replace the output file, if there is one. Describe the success, or what prevented it."""
         if output := self._user_code.output:
             try:
-                self._wait_out(self._check_may_publish)
-                self._wait_out(output.publish)
+                self._worker.wait_out(self._check_may_publish)
+                self._worker.wait_out(output.publish)
             except Exception as error:
                 if isinstance(error, LeaseLost) and error.resource == output.resource:
                     return exits.failed(STAGING_REMOVED_REASON)  # `decide` checks for a takeover
@@ -313,8 +310,8 @@ class Attempt:
 
     def _check_may_publish(self) -> None:
         self._gate.backlog.store(self._store.session, [self.name])
-        self._client.confirm()
-        lease, epoch = self._client.lease, self.claimed.epoch
+        self.client.confirm()
+        lease, epoch = self.client.lease, self.claimed.epoch
         if lease.epoch != epoch:  # it expired, so the job may have been forgotten
             job = self._store.find(self.name)
             if job is None or find_standing(job, epoch, lease) is Standing.SUPERSEDED:
@@ -347,14 +344,14 @@ class Attempt:
 
     def provisional_ending(self) -> Ending:
         """Return the ending that uncounts the attempt while its handler is still running."""
-        return Ending(self.claimed, self._client.lease, PROVISIONAL, self._settings.max_attempts)
+        return Ending(self.claimed, self.client.lease, PROVISIONAL, self._settings.max_attempts)
 
     def ending(self) -> Ending:
         """Stop renewal, which could claim a released lease again, and return what to record."""
         output = self._user_code.output
         return Ending(
             self.claimed,
-            self._client.stop_renewal(),
+            self.client.stop_renewal(),
             self.conclusion or exits.stopped().verdict,
             self._settings.max_attempts,
             output.client.stop_renewal() if output and output.client else None,
@@ -366,7 +363,7 @@ class Attempt:
 
     def close(self) -> None:
         """Release the output file. Unless the ending was recorded, the job's lease expires."""
-        self._client.stop_renewal()
+        self.client.stop_renewal()
         self._cleanup.close()
         # Free the handler's local variables, which its exceptions keep in reference cycles.
         self.error = self.calls.decision = self.calls.failure = None

@@ -69,18 +69,21 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         has_work_context.set(True)
         enter_work(held)  # each handler has its own context
         connections.prepare()
-        stack = ExitStack()
-        stack.callback(connections.release)
         try:
-            if around is not None:
-                stack.enter_context(around(held))
-            return call_handler(held)
-        except BaseException:
-            # In a `with` statement, the hook could suppress the error and so complete the job.
-            stack.__exit__(*sys.exc_info())
-            raise
-        finally:
+            if around is None:
+                return call_handler(held)
+            stack = ExitStack()
+            stack.enter_context(around(held))
+            try:
+                value = call_handler(held)
+            except BaseException:
+                # In a `with` statement, the hook could suppress the error and so complete the job.
+                stack.__exit__(*sys.exc_info())
+                raise
             stack.close()
+            return value
+        finally:
+            connections.release()
 
     return run
 
@@ -104,19 +107,19 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
         has_work_context.set(True)
         enter_work(held)
         await connections.prepare()
-        stack = AsyncExitStack()
-        try:
-            if around is not None:
-                manager = around(held)
-                if isinstance(manager, AbstractAsyncContextManager):
-                    await stack.enter_async_context(manager)
-                else:
-                    stack.enter_context(manager)
+        if around is None:
             return await call_handler(held)
+        stack, manager = AsyncExitStack(), around(held)
+        if isinstance(manager, AbstractAsyncContextManager):
+            await stack.enter_async_context(manager)
+        else:
+            stack.enter_context(manager)
+        try:
+            value = await call_handler(held)
         except BaseException:
             await stack.__aexit__(*sys.exc_info())
             raise
-        finally:
-            await stack.aclose()
+        await stack.aclose()
+        return value
 
     return run

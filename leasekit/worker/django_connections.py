@@ -33,12 +33,13 @@ class DjangoConnections:
 
     def __init__(self) -> None:
         # The caller's may have session state, such as a lock or a cursor, so they stay open.
-        self._callers = [each.connection for each in _list_open()]
+        self._callers = [each.connection for each in list_wrappers() if each.connection]
 
     def prepare(self) -> None:
         """Close the calling thread's connections that are too old, or no longer work."""
-        self.release()
-        _close_broken()
+        if _is_in_use():
+            self.release()
+            _close_broken()
 
     def release(self) -> None:
         """Close those that the settings do not keep, or return them to Django's pool."""
@@ -90,13 +91,10 @@ def close_all() -> None:
 
 
 def _for_each_open(action: Callable[[Any], object]) -> None:
-    for wrapper in _list_open():
+    for wrapper in list_wrappers():
         with suppress(Exception):  # closing a broken connection can fail, but still drops it
-            action(wrapper)
-
-
-def _list_open() -> list[Any]:
-    return [each for each in list_wrappers() if each.connection]
+            if wrapper.connection:
+                action(wrapper)
 
 
 def list_wrappers() -> list[Any]:

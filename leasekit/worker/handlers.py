@@ -25,6 +25,7 @@ from leasekit.worker.exits import HandlerExit
 # With these statuses, a handler is probably stopping its worker on purpose. If the worker
 # continued, every remaining job would fail in the same way.
 STOP_STATUSES: Final = None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM
+JSON_TYPES: Final = dict, list, str, int, float, bool
 COROUTINE_ADVICE: Final = (
     "await it in an `async def` handler, and pass that to leasekit.coroutines.work"
 )
@@ -70,7 +71,8 @@ def exit_of_value(value: object) -> HandlerExit:
     if value is None:
         return exits.returned(NO_RESULT)
     try:
-        _check_has_run(value)
+        if type(value) not in JSON_TYPES:
+            _check_has_run(value)
         return exits.returned(to_result(value))
     except BaseException as error:
         return exits.stopped(error)

@@ -21,7 +21,7 @@ from leasekit.concurrency.threads import are_threads_greenlets, start_with_signa
 from leasekit.holds.held import Held
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.handlers import LimitExceeded, end_handler, is_shutdown, run_handler
-from leasekit.worker.loop import Worker
+from leasekit.worker.loop import Executor, Worker
 from leasekit.worker.settings import WorkerSettings
 from leasekit.worker.wakeup import Wakeup
 
@@ -32,8 +32,8 @@ CLEANUP_SECONDS: Final = (
 )
 
 
-class InlineExecutor:
-    """An `Executor` that calls the handler itself. Run the worker inside `watching`."""
+class InlineExecutor(Executor):
+    """Calls the handler itself. Run the worker inside `watching`."""
 
     def __init__(self, worker: Worker, function: Callable[[Held], object]) -> None:
         self._worker = worker
@@ -74,10 +74,6 @@ class InlineExecutor:
 
     def wait(self, timeout_seconds: float) -> None:
         """Return at once, because the handler has already ended."""
-
-    def detach(self, attempt: Attempt) -> bool:
-        """Return False."""
-        return False
 
     def stop(self) -> None:
         """End the watchdog."""

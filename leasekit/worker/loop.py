@@ -42,10 +42,9 @@ from leasekit.jobs.store import JobStore, QueueState, QueueStep
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.worker.attempt import Attempt
-from leasekit.worker.closed_connections import ConnectionWatch
 from leasekit.worker.data_loss import DataLossWatch
-from leasekit.worker.descriptors import DescriptorWatch
 from leasekit.worker.exits import HandlerExit
+from leasekit.worker.faults import FaultWatch
 from leasekit.worker.polling import Poller
 from leasekit.worker.published_files import PublishedFileWatch
 from leasekit.worker.reporting import Reporter, describe_decision, describe_final, describe_start
@@ -76,6 +75,7 @@ class Executor(Protocol):
 
     def detach(self, attempt: Attempt) -> bool:
         """Stop waiting for a stuck handler. Return False if no other could run in its place."""
+        return False
 
     def stop(self) -> None:
         """Ask the running handlers to end. No attempt is submitted afterwards."""
@@ -122,8 +122,8 @@ class Worker:
         self.done_count = 0
         self.given_up: list[str] = []
         self.unknown_count = 0
-        self._settings = settings
-        self._reporter = reporter
+        self.settings = settings
+        self.reporter = reporter
         self._loss_watch = DataLossWatch(reporter.warning)
         self._published = PublishedFileWatch(reporter.warning)
         self._poll_seconds = (
@@ -131,8 +131,8 @@ class Worker:
         )
         self._poller = Poller(is_server=settings.backend.is_server)
         self._id = worker_id()
-        self._scheduler = RenewalScheduler(settings.backend, settings.ttl_ms, self.outage)
-        self._shared_session = SharedSession(
+        self.scheduler = RenewalScheduler(settings.backend, settings.ttl_ms, self.outage)
+        self.shared_session = SharedSession(
             settings.backend, settings.busy_timeout_seconds, outage=self.outage
         )
         self._thread_id: int | None = None  # of the main loop
@@ -140,12 +140,11 @@ class Worker:
         self._running: list[Attempt] = []  # in a slot
         self._concluded: list[Attempt] = []  # waiting to be recorded
         self._stuck: list[Attempt] = []  # outlasted their limit, and are no longer in a slot
-        self._backlog = Backlog()
+        self.backlog = Backlog()
+        self.faults = FaultWatch()
         self._queues = list(settings.queues)  # the one that was served longest ago comes first
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
-        self._descriptors = DescriptorWatch()
-        self._connections = ConnectionWatch()
         self._check_access_at_ms = 0
         self._is_stopping = False
         self._is_interrupted = False
@@ -155,7 +154,7 @@ class Worker:
     def wait_for_database(self) -> bool:
         """Wait out an outage, and return False if the database has not been set up."""
         with suppress(_Stopped):
-            return self.wait_out(self._settings.backend.exists)
+            return self.wait_out(self.settings.backend.exists)
         self.stop()
         return True
 
@@ -188,28 +187,16 @@ class Worker:
                 self._check_running()
                 self._detach_stuck(executor)
             has_more = self._start_jobs(executor)
-            if self._has_fault():
-                self._check_fault()
+            if self.faults.has_fault():
+                self.faults.check(is_idle=not (self._running or self._has_unrecorded()))
             self._published.check_if_due()
             if self._running:
-                is_full = len(self._running) == self._settings.concurrency
+                is_full = len(self._running) == self.settings.concurrency
                 executor.wait(0 if has_more and not is_full else self._poll_seconds)
             elif not has_more:
-                if self.is_draining() or not (self._settings.forever or self._has_open_job()):
+                if self.is_draining() or not (self.settings.forever or self._has_open_job()):
                     return
                 self.sleep(self._poll_seconds)
-
-    def _has_fault(self) -> bool:
-        """Return whether every job that this worker claims would fail."""
-        return self._descriptors.is_short or self._connections.fault is not None
-
-    def _check_fault(self) -> None:
-        """Raise the fault if it lasts, but only once the running jobs are recorded."""
-        is_idle = not (self._running or self._has_unrecorded())
-        if self._descriptors.is_short:
-            self._descriptors.check(is_idle=is_idle)
-        if self._connections.fault and is_idle:
-            raise self._connections.fault
 
     def _finish_ended(self) -> None:
         for attempt in self._running.copy():
@@ -265,7 +252,7 @@ class Worker:
                 self._stuck.remove(attempt)
                 attempt.close()
         stuck = [attempt for attempt in self._stuck if attempt.exit is None]
-        is_too_many = len(stuck) > max(MIN_STUCK_HANDLERS, self._settings.concurrency)
+        is_too_many = len(stuck) > max(MIN_STUCK_HANDLERS, self.settings.concurrency)
         if is_too_many and not self._is_stopping:
             raise RuntimeError(
                 f"{len(stuck)} handlers have not returned after their time limit, first that "
@@ -285,10 +272,10 @@ class Worker:
         self._report(step.decisions)
         for claim in step.claims:
             self._loss_watch.note_claim(claim.job)
-            self._reporter.event(claim.event, describe_start(claim.event))
+            self.reporter.event(claim.event, describe_start(claim.event))
         for job in step.given_up:
             self._count_final(job)
-            self._reporter.event(final_event(job), describe_final(job))
+            self.reporter.event(final_event(job), describe_final(job))
         for attempt in attempts:
             if self._is_interrupted:
                 raise _Stopped
@@ -304,10 +291,10 @@ class Worker:
 
     def _list_late_names(self) -> set[str]:
         """Return the jobs in the backlog, except those whose calls are still retrying in a slot."""
-        if not self._backlog:
+        if not self.backlog:
             return set()
         running = {attempt.name for attempt in self._running if attempt.conclusion is None}
-        return set(self._backlog.copy().values()) - running
+        return set(self.backlog.copy().values()) - running
 
     # ---- Stopping
 
@@ -340,11 +327,11 @@ class Worker:
         """Record or requeue every remaining attempt, stop renewal, and close the database."""
         if self._store is None:
             return
-        with closing(self._store), closing(self._scheduler), ExitStack() as cleanup:
+        with closing(self._store), closing(self.scheduler), ExitStack() as cleanup:
             cleanup.callback(self._published.check)
-            cleanup.callback(self._shared_session.close)
-            if self._settings.output_pattern:
-                cleanup.callback(self._settings.output_pattern.close)
+            cleanup.callback(self.shared_session.close)
+            if self.settings.output_pattern:
+                cleanup.callback(self.settings.output_pattern.close)
             for attempt in {*self._running, *self._concluded}:
                 cleanup.callback(attempt.close)
             for attempt in self._running:
@@ -352,7 +339,7 @@ class Worker:
                     self._conclude(attempt)
             self._flush()
             with suppress(*DATABASE_ERRORS):
-                timeout_seconds = self._settings.busy_timeout_seconds
+                timeout_seconds = self.settings.busy_timeout_seconds
                 retry_briefly(self._store.requeue_pending_claims, timeout_seconds)
 
     def _flush(self) -> None:
@@ -369,9 +356,9 @@ class Worker:
     def _call_briefly(self, record: Callable[[JobStore], list[Decision]]) -> list[Decision]:
         """Call `record` with a store that this thread may use, and wait for one busy timeout."""
         if threading.get_ident() != self._thread_id:
-            return self._shared_session.submit(lambda session: record(JobStore(session))).result()
+            return self.shared_session.submit(lambda session: record(JobStore(session))).result()
         observed = partial(self.outage.observe, partial(record, self._open_store()))
-        return retry_briefly(observed, self._settings.busy_timeout_seconds)
+        return retry_briefly(observed, self.settings.busy_timeout_seconds)
 
     # ---- Outages
 
@@ -385,7 +372,7 @@ class Worker:
     def _warn_of_outage(self, error: Exception) -> None:
         if not self._has_warned and self.retry.seconds_waited() > SILENT_OUTAGE_SECONDS:
             self._has_warned = True
-            self._reporter.warning(f"{explain_error(error)}; waiting")
+            self.reporter.warning(f"{explain_error(error)}; waiting")
 
     def _sleep_during_outage(self, seconds: float) -> None:
         has_jobs = self._running or self._has_unrecorded()
@@ -402,11 +389,11 @@ class Worker:
     def _open_store(self) -> JobStore:
         if self._store is None:
             self._store = self.wait_out(self._new_store)
-            self._shared_session.owner_session = self._store.session
+            self.shared_session.owner_session = self._store.session
         return self._store
 
     def _new_store(self) -> JobStore:
-        session = self._settings.backend.session(self._settings.busy_timeout_seconds)
+        session = self.settings.backend.session(self.settings.busy_timeout_seconds)
         try:
             return JobStore(session)
         except BaseException:
@@ -414,9 +401,9 @@ class Worker:
             raise
 
     def _count_free_slots(self) -> int:
-        if self._is_stopping or self.is_draining() or self._has_fault():
+        if self._is_stopping or self.is_draining() or self.faults.has_fault():
             return 0
-        return self._settings.concurrency - len(self._running)
+        return self.settings.concurrency - len(self._running)
 
     def _has_open_job(self) -> bool:
         return not self._poller.state(self._poll).is_drained
@@ -426,7 +413,7 @@ class Worker:
 
     def _poll(self) -> QueueState:
         store = self._open_store()
-        may_exit = not (self._settings.forever or self._running)
+        may_exit = not (self.settings.forever or self._running)
         state = self.wait_out(lambda: store.poll(self._request(1), checks_drained=may_exit))
         if state.is_drained or clock() >= self._check_access_at_ms:
             self.wait_out(partial(check_row_security, store.session))
@@ -437,7 +424,7 @@ class Worker:
         own = {attempt.name for attempt in (*self._running, *self._concluded)}
         running = [attempt.queue for attempt in self._running]
         queues = [(queue, running.count(queue)) for queue in self._queues]
-        admission = Admission(min(self._settings.max_attempts, LARGEST))
+        admission = Admission(min(self.settings.max_attempts, LARGEST))
         for attempt in self._running:
             admission = admission.beside(attempt.claimed)
         grace_ms = self.outage.lease_grace_ms()
@@ -445,10 +432,10 @@ class Worker:
 
     def _next_endings(self, store: JobStore, max_count: int) -> list[Ending]:
         """Store the backlog, and return the endings that fit in one transaction."""
-        if self._backlog:
+        if self.backlog:
             names = {attempt.name for attempt in self._concluded[:max_count]}
             is_alone = max_count == 1 and names  # another job's rows may be locked
-            self._backlog.store(
+            self.backlog.store(
                 store.session, names if is_alone else names | self._list_late_names()
             )
         batch: list[Ending] = []
@@ -482,7 +469,7 @@ class Worker:
 
     def _claim(self, job: JobRecord, now: int) -> JobRecord:
         """Claim `job`. This runs inside a transaction, so it must not access the output files."""
-        settings = self._settings
+        settings = self.settings
         pattern = settings.output_pattern
         return transitions.claim(
             job,
@@ -496,23 +483,10 @@ class Worker:
     # ---- Bookkeeping
 
     def _new_attempt(self, store: JobStore, claim: Claim) -> Attempt:
-        attempt = Attempt(
-            claim,
-            self._settings,
-            store,
-            self._scheduler,
-            self._shared_session,
-            self._backlog,
-            self.outage,
-            self.wait_out,
-            self._descriptors,
-            self._connections,
-            self._reporter.warning,
-        )
-        attempt.calls.stop_at = lambda: self.stop_at
+        attempt = Attempt(claim, store, self)
         self._running.append(attempt)
         self._queues.sort(key=claim.queue.__eq__)  # moves it to the end
-        attempt.start_renewal()  # now, because setting up the batch's other jobs can take long
+        self.scheduler.add(attempt.client)  # now, because setting up the other jobs can take long
         return attempt
 
     def _report(self, decisions: Sequence[Decision]) -> None:
@@ -528,11 +502,11 @@ class Worker:
                         if file := attempt.output_file():
                             self._published.add(job.name, file)
                     self._count_final(job)
-                message = describe_decision(decision, attempt.claimed, self._settings.max_attempts)
+                message = describe_decision(decision, attempt.claimed, self.settings.max_attempts)
                 has_failed = verdict is not None and events[0].kind in ERROR_KINDS
                 for event in events[:-1]:
-                    self._reporter.event(event)
-                self._reporter.event(events[-1], message, attempt.error if has_failed else None)
+                    self.reporter.event(event)
+                self.reporter.event(events[-1], message, attempt.error if has_failed else None)
 
     def _count_final(self, job: JobRecord) -> None:
         if job.state in FINAL_KINDS:

@@ -48,7 +48,7 @@ class CheckTest(HealthTestCase):
                 error = OSError()
                 Blockage("a paused worker", may_be_own=False).attach_to(error)
                 raise error
-            held._gate.lock_waits.report(None)
+            held._gate.report_blockage(None)
             self.wait_until(lambda: self.check() == 0)
 
         checks = []

@@ -127,7 +127,7 @@ class OutageReportTest(HoldTestCase):
         with (
             mock.patch.object(SQLiteBackend, "session", fail_once),
             mock.patch.object(LeaseClient, "confirm", side_effect=[LOCKED, None] * 2),
-            mock.patch.object(LeaseClient, "complete", side_effect=[False, True]),
+            mock.patch.object(intents, "complete_hold", side_effect=[False, True]),
         ):
             run_empty_block(manager)
         self.assertEqual(reported, [LOCKED, LOCKED])

@@ -28,6 +28,7 @@ from leasekit.backends.urls import locate
 from leasekit.lease.client import LeaseClient
 from leasekit.sql import coroutines
 from leasekit.worker.attempt import Attempt
+from leases import FencedSink
 from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 
@@ -105,11 +106,11 @@ class AdmissionTest(SqlTestCase):
         self.assertEqual((self.items(), self.lease_row().deadline), (["inside"], 0))
 
     def test_hold_is_rejected_while_it_records_its_completion(self):
-        def write_and_complete(client, record, complete=LeaseClient.complete):
+        def write_late(*arguments, store=FencedSink.write):
             self.assertRaises(LeaseLost, self.app.write, held, "outside")
-            return complete(client, record)
+            return store(*arguments)
 
-        with mock.patch.object(LeaseClient, "complete", write_and_complete):
+        with mock.patch.object(FencedSink, "write", write_late):
             with self.hold(once=True) as held:
                 pass
         self.assertEqual((self.items(), self.lease_row().result), ([], "done"))
@@ -207,12 +208,12 @@ class EndOfWorkTest(SqlTestCase):
         other = self.connect()
         other.connection.set_trace_callback(lambda statement: is_waiting.set())
 
-        def unlock_and_complete(client, record, complete=LeaseClient.complete):
+        def unlock_and_store(*arguments, store=FencedSink.write):
             self.app.connection.rollback()
             self.assertRaises(LeaseLost, late_write.result)
-            return complete(client, record)
+            return store(*arguments)
 
-        with mock.patch.object(LeaseClient, "complete", unlock_and_complete):
+        with mock.patch.object(FencedSink, "write", unlock_and_store):
             with ThreadPoolExecutor(1) as pool, self.hold(once=True) as held:
                 self.app.insert("locks the file")
                 late_write = pool.submit(other.write, held, "outside")

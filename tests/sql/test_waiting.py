@@ -89,7 +89,7 @@ class RequeueTest(WaitingTestCase):
             if self.runs == 1:
                 self.seal(held)
             # The first attempt has ended, and a thread that it left behind is still waiting.
-            gates[0].lock_waits.report(Blockage("late", may_be_own=False))
+            gates[0].report_blockage(Blockage("late", may_be_own=False))
             held._gate.session.submit(id).result()
             reasons.append(status("job").jobs[0].reason)
 

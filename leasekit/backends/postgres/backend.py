@@ -20,7 +20,7 @@ from leasekit.backends.base import (
 )
 from leasekit.backends.postgres.errors import translate_errors
 from leasekit.backends.postgres.schema_choice import OLD_SCHEMA, choose_schema
-from leasekit.backends.postgres.session import PostgresSession, read_snapshot, scan_snapshot
+from leasekit.backends.postgres.session import PostgresReader, PostgresSession
 from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.row_security import READ_TABLES, check_policies, list_secured
 from leasekit.backends.spool import RowSpool
@@ -126,14 +126,15 @@ class PostgresBackend:
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table."""
         with self.keep_connected():
-            manager = self._get_manager(BUSY_TIMEOUT_SECONDS)
-            return read_snapshot(self, manager, queries, BUSY_TIMEOUT_SECONDS, needs_writable=False)
+            return self._reader().read(*queries)
 
     def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
         """Like `read`, for queries that can take long or have any number of rows."""
         with self.keep_connected():
-            manager = self._get_manager(BUSY_TIMEOUT_SECONDS)
-            return scan_snapshot(self, manager, queries, BUSY_TIMEOUT_SECONDS)
+            return self._reader().scan(*queries)
+
+    def _reader(self) -> PostgresReader:
+        return PostgresReader(self, self._get_manager(BUSY_TIMEOUT_SECONDS), BUSY_TIMEOUT_SECONDS)
 
     @contextmanager
     def keep_connected(self) -> Iterator[None]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from itertools import zip_longest
 from typing import Final
 
@@ -33,17 +33,14 @@ def single_insert(change: BulkChange) -> Query:
 
 def split_names(change: BulkChange) -> list[slice]:
     """Return the positions of the names in at least one piece."""
-    return list(_split(change)) or [slice(0)]
-
-
-def _split(change: BulkChange) -> Iterator[slice]:
     shared_size = sum(len(str(value)) for value in change.parameters.values())
-    start = size = 0
+    pieces, start, size = [], 0, 0
     for end, (name, value) in enumerate(zip_longest(change.names, change.values), 1):
         size += len(name) + len(value or "") + shared_size
         if end - start == MAX_PIECE_NAMES or size >= MAX_PIECE_BYTES or end == len(change.names):
-            yield slice(start, end)
+            pieces.append(slice(start, end))
             start, size = end, 0
+    return pieces or [slice(0)]
 
 
 def sort_insert(change: BulkChange, now: int, select: Select) -> BulkChange:

@@ -52,8 +52,10 @@ SCAN_TIMEOUT_SECONDS: Final = 600.0  # to produce each page of rows
 PLAN_FOR_ALL_ROWS: Final[Query] = "SET LOCAL cursor_tuple_fraction = 1", {}
 
 
-class PostgresSession:
-    """A `Session` on the connection that `manager` owns."""
+class PostgresReader:
+    """Runs queries on the connection that `manager` owns. It creates no table."""
+
+    _needs_writable = False
 
     def __init__(
         self, backend: Backend, manager: ConnectionManager, timeout_seconds: float
@@ -61,6 +63,61 @@ class PostgresSession:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
         self._manager = manager
+
+    def read(self, *queries: Query) -> Snapshot:
+        """Run queries on one snapshot, without locking any row."""
+        return self._run_and_commit(BEGIN_SNAPSHOT, ALLOW_SLOW_LINK, *queries)
+
+    def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
+        """Like `read`, but fetch the rows a page at a time."""
+        manager = self._manager
+
+        def fetch(cursor: str, count: int) -> list[Row]:
+            return manager.select([(f"FETCH {count} FROM {cursor}", {})])[0]
+
+        with self._begin(BEGIN_SNAPSHOT, [PLAN_FOR_ALL_ROWS]) as (now, _):
+            manager.extend_statement_timeout(SCAN_TIMEOUT_SECONDS)
+            results = []
+            for number, (template, parameters) in enumerate(queries):
+                cursor = f"leases_{number}"
+                # Otherwise, the time would differ from one round trip to the next.
+                declare = f"DECLARE {cursor} CURSOR FOR {template.replace('{now}', '{began}')}"
+                manager.select(_render([(declare, {**parameters, "began": now})]))
+                results.append(RowSpool(partial(fetch, cursor)))
+            return now, results
+
+    def _run_and_commit(self, begin_sql: str, *queries: Query) -> Snapshot:
+        """Run a transaction in one round trip. It is sent again if the connection was lost."""
+        with self._begin(begin_sql, [*queries, (COMMIT, {})]) as snapshot:
+            return snapshot
+
+    @contextmanager
+    def _begin(self, begin_sql: str, queries: Sequence[Query]) -> Iterator[Snapshot]:
+        """Begin a transaction and run `queries` in one round trip. Roll back unless it commits."""
+        manager, timeout = self._manager, self.busy_timeout_seconds
+        with translate_errors():
+            try:
+                results = manager.begin(
+                    begin_sql, timeout, _render(queries), needs_writable=self._needs_writable
+                )
+                # Each transaction updates it, because a pooler hides restarts and failovers.
+                self.backend.location = ServerLocation(
+                    manager.server.database, manager.quoted_schema
+                )
+                yield Snapshot(manager.server.now, results)
+            finally:
+                manager.rollback()
+
+
+class PostgresSession(PostgresReader):
+    """Implements `Session`."""
+
+    _needs_writable = True
+
+    def __init__(
+        self, backend: Backend, manager: ConnectionManager, timeout_seconds: float
+    ) -> None:
+        super().__init__(backend, manager, timeout_seconds)
         self._owner = os.getpid(), threading.get_ident()
         self.leases = ServerClockLeases(manager, timeout_seconds, translate_errors)
         try:
@@ -78,10 +135,6 @@ class PostgresSession:
         """Return whether the calling thread owns this session."""
         return self._owner == (os.getpid(), threading.get_ident())
 
-    def read(self, *queries: Query) -> Snapshot:
-        """Run queries on one snapshot, without locking any row."""
-        return read_snapshot(self.backend, self._manager, queries, self.busy_timeout_seconds)
-
     def read_replicated(self, query: Query) -> Snapshot:
         """Run a query, and wait until the synchronous standbys have what it has read."""
         if not self._manager.server.has_standbys:
@@ -93,7 +146,7 @@ class PostgresSession:
 
     def poll(self, query: Query) -> list[Row]:
         """Run a query, without locking any row."""
-        return self._run_one(BEGIN_POLL, query)
+        return self._run_and_commit(BEGIN_POLL, query).results[0]
 
     def try_write(self, template: str, parameters: Parameters) -> bool:
         """Run a statement and commit. Return whether it is known to have changed a row."""
@@ -121,24 +174,14 @@ class PostgresSession:
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[PostgresTransaction]:
         """Begin a transaction and run `queries`. Commit its updates when the block ends."""
-        with translate_errors():
-            try:
-                snapshot = _begin(
-                    self.backend, self._manager, BEGIN_WRITE, queries, self.busy_timeout_seconds
-                )
-                transaction = PostgresTransaction(self._manager, snapshot)
-                yield transaction
-                transaction.commit()
-            finally:
-                self._manager.rollback()
+        with self._begin(BEGIN_WRITE, queries) as snapshot:
+            transaction = PostgresTransaction(self._manager, snapshot)
+            yield transaction
+            transaction.commit()
 
     def write_and_commit(self, query: Query) -> list[Row]:
-        """Send a repeatable statement with its COMMIT, so that the server never waits for us."""
-        return self._run_one(BEGIN_WRITE, query)
-
-    def _run_one(self, begin_sql: str, query: Query) -> list[Row]:
-        timeout = self.busy_timeout_seconds
-        return _run_and_commit(self.backend, self._manager, begin_sql, [query], timeout).results[0]
+        """Send a repeatable statement with its COMMIT, so that a pause cannot keep its locks."""
+        return self._run_and_commit(BEGIN_WRITE, query).results[0]
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
@@ -238,90 +281,6 @@ class PostgresTransaction:
             self._manager.commit_batch(self._pending, describe_error)
         except psycopg.errors.DivisionByZero:  # see REQUIRE_CHANGES
             raise TransactionConflict from None
-
-
-def read_snapshot(
-    backend: Backend,
-    manager: ConnectionManager,
-    queries: Sequence[Query],
-    timeout_seconds: float,
-    *,
-    needs_writable: bool = True,
-) -> Snapshot:
-    """Run queries in one read-only transaction, which takes one round trip."""
-    queries = [ALLOW_SLOW_LINK, *queries]
-    return _run_and_commit(
-        backend, manager, BEGIN_SNAPSHOT, queries, timeout_seconds, needs_writable=needs_writable
-    )
-
-
-def scan_snapshot(
-    backend: Backend, manager: ConnectionManager, queries: Sequence[Query], timeout_seconds: float
-) -> tuple[int, list[RowSpool]]:
-    """Run queries in one read-only transaction, and fetch their rows a page at a time."""
-
-    def fetch(cursor: str, count: int) -> list[Row]:
-        return manager.select([(f"FETCH {count} FROM {cursor}", {})])[0]
-
-    with translate_errors():
-        try:
-            now, _ = _begin(
-                backend,
-                manager,
-                BEGIN_SNAPSHOT,
-                [PLAN_FOR_ALL_ROWS],
-                timeout_seconds,
-                needs_writable=False,
-            )
-            manager.extend_statement_timeout(SCAN_TIMEOUT_SECONDS)
-            results = []
-            for number, (template, parameters) in enumerate(queries):
-                cursor = f"leases_{number}"
-                # Otherwise, the time would differ from one round trip to the next.
-                declare = f"DECLARE {cursor} CURSOR FOR {template.replace('{now}', '{began}')}"
-                manager.select(_render([(declare, {**parameters, "began": now})]))
-                results.append(RowSpool(partial(fetch, cursor)))
-            return now, results
-        finally:
-            manager.rollback()
-
-
-def _run_and_commit(
-    backend: Backend,
-    manager: ConnectionManager,
-    begin_sql: str,
-    queries: Sequence[Query],
-    timeout_seconds: float,
-    *,
-    needs_writable: bool = True,
-) -> Snapshot:
-    """Run a transaction in one round trip. It is sent again if the connection was lost."""
-    queries = [*queries, (COMMIT, {})]
-    with translate_errors():
-        try:
-            return _begin(
-                backend, manager, begin_sql, queries, timeout_seconds, needs_writable=needs_writable
-            )
-        finally:
-            manager.rollback()
-
-
-def _begin(
-    backend: Backend,
-    manager: ConnectionManager,
-    begin_sql: str,
-    queries: Sequence[Query],
-    timeout_seconds: float,
-    *,
-    needs_writable: bool = True,
-) -> Snapshot:
-    """Begin a transaction, read the server's clock and run `queries`, in one round trip."""
-    results = manager.begin(
-        begin_sql, timeout_seconds, _render(queries), needs_writable=needs_writable
-    )
-    # Each transaction updates it, because a pooler hides restarts and failovers.
-    backend.location = ServerLocation(manager.server.database, manager.quoted_schema)
-    return Snapshot(manager.server.now, results)
 
 
 def _render(queries: Iterable[Query]) -> list[Statement]:

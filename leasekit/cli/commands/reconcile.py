@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from typing import Final
+from functools import partial
+from typing import Final, cast
 
 import leases
 from leasekit.backends.base import (
@@ -15,7 +16,7 @@ from leasekit.backends.base import (
     Session,
     worker_id,
 )
-from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly, retrying_tables
+from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.cli.display.shell import format_command
@@ -26,6 +27,7 @@ from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
 from leasekit.events.recorder import record_separately
 from leasekit.jobs import schema, sql
+from leases import Leases, Sink
 
 DESCRIPTION: Final = """\
 Fence off all earlier workers after a restore or a lost write. This ends the
@@ -69,6 +71,17 @@ class ReconcileOptions(Options):
     margin: int
 
 
+class _Retrying:
+    """Applies `retry_briefly` to each call of a table."""
+
+    def __init__(self, table: Leases | Sink) -> None:
+        self._table = table
+
+    def __getattr__(self, name: str) -> Callable[..., object]:
+        method = getattr(self._table, name)
+        return lambda *args, **kwargs: retry_briefly(partial(method, *args, **kwargs))
+
+
 def reconcile(argv: Sequence[str]) -> int:
     """Run `leases reconcile` and return its exit status."""
     parser = create_parser(
@@ -90,7 +103,9 @@ def reconcile(argv: Sequence[str]) -> int:
         _refuse_corrupt_file(backend.address)
     session = retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))
     with closing(session), usage_errors():
-        table, sink = retrying_tables(session)
+        table, sink = session.leases, session.sink
+        if backend.is_server:  # continue after a restart, instead of starting again
+            table, sink = cast(Leases, _Retrying(table)), cast(Sink, _Retrying(sink))
         (revoked,) = retry_briefly(lambda: session.read((LIST_UNRELEASED, {}))).results
         # The library does not read the queue.
         for name, epoch in retry_briefly(lambda: lost_attempts(backend)):

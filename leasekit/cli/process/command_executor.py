@@ -24,14 +24,14 @@ from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.worker import exits
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.exits import HandlerExit
-from leasekit.worker.loop import Worker
+from leasekit.worker.loop import Executor, Worker
 from leasekit.worker.settings import WorkerSettings
 
 CANNOT_START_STATUSES: Final = ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE
 
 
-class CommandExecutor:
-    """An `Executor` that runs COMMAND for each attempt, and applies signals to the worker."""
+class CommandExecutor(Executor):
+    """Runs COMMAND for each attempt, and applies signals to the worker. No command gets stuck."""
 
     def __init__(
         self,
@@ -67,10 +67,6 @@ class CommandExecutor:
         self.progress.update(count)
         while self._running and len(self._running) == count and time.monotonic() < deadline:
             self._supervise()
-
-    def detach(self, attempt: Attempt) -> bool:
-        """Return False, because no command gets stuck."""
-        return False
 
     def stop(self) -> None:
         """Have the commands terminated."""

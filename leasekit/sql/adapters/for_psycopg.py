@@ -7,7 +7,7 @@ placeholder style. A client-side cursor prepares no statement, so it also works 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import psycopg
 from psycopg.pq.abc import PGconn
@@ -30,19 +30,35 @@ from leasekit.sql.adapters.base import (
 FAIL_TRANSACTION: Final = "DO $$ BEGIN RAISE 'leasekit.sql rejected this transaction'; END $$"
 
 _Result = TypeVar("_Result")
+_Connection = TypeVar("_Connection", bound="psycopg.BaseConnection[Any]")
 
 
-class PsycopgAdapter(Adapter):
-    """Adapts a `psycopg.Connection`."""
+class _BasePsycopgAdapter(Adapter, Generic[_Connection]):
+    """What does not depend on whether the connection is asynchronous."""
 
-    def __init__(self, connection: psycopg.Connection[Any]) -> None:
+    def __init__(self, connection: _Connection) -> None:
         super().__init__("postgresql")
-        _refuse_pipeline(connection.info)
+        # In pipeline mode, the driver does not know whether a transaction is open. A lost
+        # connection keeps its mode, and must fail with its own error.
+        if connection.info.pipeline_status and connection.info.status == psycopg.pq.ConnStatus.OK:
+            raise ValueError("leasekit.sql cannot be called in psycopg's pipeline mode")
         self._connection = connection
 
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         """Run a statement."""
         return (await self.execute_all([template], parameters))[0]
+
+    async def describe_connection(self) -> DriverConnection:
+        """Describe the connection."""
+        return describe_libpq(self._connection)
+
+    def has_transaction(self) -> bool:
+        """Return whether a transaction is open."""
+        return describe_libpq(self._connection).is_in_transaction
+
+
+class PsycopgAdapter(_BasePsycopgAdapter["psycopg.Connection[Any]"]):
+    """Adapts a `psycopg.Connection`."""
 
     async def execute_all(
         self, templates: Sequence[str], parameters: Parameters
@@ -55,10 +71,6 @@ class PsycopgAdapter(Adapter):
                 results.append(cursor.fetchall() if cursor.description else [])
                 cursor.nextset()
         return results
-
-    async def describe_connection(self) -> DriverConnection:
-        """Describe the connection."""
-        return describe_libpq(self._connection)
 
     async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
         """Watch the transaction."""
@@ -74,10 +86,6 @@ class PsycopgAdapter(Adapter):
 
         return TransactionWatch(self.has_transaction, is_same)
 
-    def has_transaction(self) -> bool:
-        """Return whether a transaction is open."""
-        return describe_libpq(self._connection).is_in_transaction
-
     async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
         """Run `operation` in a `transaction` block."""
         with self._connection.transaction():
@@ -91,19 +99,10 @@ class PsycopgAdapter(Adapter):
             await self.execute(FAIL_TRANSACTION, {})
 
 
-class AsyncPsycopgAdapter(Adapter):
+class AsyncPsycopgAdapter(_BasePsycopgAdapter["psycopg.AsyncConnection[Any]"]):
     """Adapts a `psycopg.AsyncConnection`."""
 
     is_async = True
-
-    def __init__(self, connection: psycopg.AsyncConnection[Any]) -> None:
-        super().__init__("postgresql")
-        _refuse_pipeline(connection.info)
-        self._connection = connection
-
-    async def execute(self, template: str, parameters: Parameters) -> list[Row]:
-        """Run a statement."""
-        return (await self.execute_all([template], parameters))[0]
 
     async def execute_all(
         self, templates: Sequence[str], parameters: Parameters
@@ -117,10 +116,6 @@ class AsyncPsycopgAdapter(Adapter):
                 cursor.nextset()
         return results
 
-    async def describe_connection(self) -> DriverConnection:
-        """Describe the connection."""
-        return describe_libpq(self._connection)
-
     async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
         """Watch the transaction. `is_same` blocks the event loop for one round trip."""
         connection = self._connection
@@ -130,10 +125,6 @@ class AsyncPsycopgAdapter(Adapter):
             return not is_lent and _is_in_transaction(connection.pgconn, transaction_id)
 
         return TransactionWatch(self.has_transaction, is_same)
-
-    def has_transaction(self) -> bool:
-        """Return whether a transaction is open."""
-        return describe_libpq(self._connection).is_in_transaction
 
     async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
         """Run `operation` in a `transaction` block."""
@@ -157,10 +148,3 @@ def _is_in_transaction(pgconn: PGconn, transaction_id: int) -> bool:
         return True
     result = pgconn.exec_(GET_TRANSACTION_ID.encode())
     return result.ntuples == 1 and result.get_value(0, 0) == str(transaction_id).encode()
-
-
-def _refuse_pipeline(info: psycopg.ConnectionInfo) -> None:
-    """In pipeline mode, the driver does not know whether a transaction is open."""
-    # A lost connection keeps its mode, and must fail with its own error.
-    if info.pipeline_status and info.status == psycopg.pq.ConnStatus.OK:
-        raise ValueError("leasekit.sql cannot be called in psycopg's pipeline mode")

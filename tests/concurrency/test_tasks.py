@@ -4,7 +4,7 @@ import asyncio
 import threading
 import unittest
 
-from leasekit.concurrency.private_loop import run_on_private_loop
+from leasekit.concurrency.tasks import run_on_private_loop
 from tests.support.holds import TIMEOUT_SECONDS
 
 
