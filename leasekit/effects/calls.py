@@ -214,7 +214,8 @@ class Calls:
     def advance(self, phase: Phase) -> None:
         """Enter a phase, unless the work is past it."""
         with self._lock:
-            self.phase = max(self.phase, phase)
+            if phase > self.phase:
+                self.phase = phase
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
         """Make `error` the outcome of the work, unless the work has already failed."""

@@ -31,14 +31,15 @@ class Search(NamedTuple):
     skipped_count: int = 0  # of the jobs that the latest claim found; the next reads as many more
     refused: frozenset[str] = frozenset()  # the jobs for which the worker last made room
 
-    def advance(self, found: Sequence[JobRecord], now: int, *, has_standbys: bool) -> Search:
-        """Choose the action of a transaction that has found these jobs."""
-        action, due_by, expired = SearchAction.CLAIM, None, frozenset[LeaseRow]()
+    def postpone(
+        self, found: Sequence[JobRecord], now: int, *, has_standbys: bool
+    ) -> Search | None:
+        """Return the state after a transaction that must not claim these jobs yet, or else None."""
         if any(job.due for job in found):
-            action, due_by = SearchAction.PROMOTE, now
-        elif has_standbys:
-            leases = frozenset(job.lease for job in found if job.lease.deadline)
-            if not leases <= self.expired:
+            return self._replace(action=SearchAction.PROMOTE, due_by=now, expired=frozenset())
+        if has_standbys:
+            expired = frozenset(job.lease for job in found if job.lease.deadline)
+            if not expired <= self.expired:
                 # Keep `due_by`, or this action and PROMOTE could alternate without a claim.
-                action, due_by, expired = SearchAction.CHECK_STANDBYS, self.due_by, leases
-        return Search(action, due_by, expired, self.skipped_count, self.refused)
+                return self._replace(action=SearchAction.CHECK_STANDBYS, expired=expired)
+        return None

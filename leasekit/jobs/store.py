@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial, reduce
+from functools import cache, partial, reduce
 from typing import NamedTuple
 
 from leasekit.backends.base import (
@@ -126,8 +126,7 @@ class JobStore:
         """Return a query for each queue, which finds its next jobs that `admission` admits."""
         search = self._search
         parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **admission._asdict()}
-        # With the limit as a parameter, a server could not reuse its plan.
-        template = template.replace("{count}", str(request.slots + search.skipped_count))
+        template = _with_count(template, request.slots + search.skipped_count)
         return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
 
     def _make_room(self, request: ClaimRequest) -> Admission | None:
@@ -158,24 +157,25 @@ class JobStore:
         changes = Changes(transaction, self._recorder)
         decisions = _decide_all(transaction, changes, endings, jobs)
 
-        search = self._search.advance(
+        search = self._search
+        postponed = search.postpone(
             [each.job for each in candidates],
             transaction.now,
             has_standbys=transaction.has_standbys,
         )
-        if search.action is not SearchAction.CLAIM:
+        if postponed:
             changes.save()
-            if search.action is SearchAction.PROMOTE:
+            if postponed.action is SearchAction.PROMOTE:
                 for queue, _ in request.queues:
-                    transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": search.due_by})
-            return QueueStep(decisions, has_more=True, search=search)
+                    transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": postponed.due_by})
+            return QueueStep(decisions, has_more=True, search=postponed)
 
         claims, given_up, skipped_count = claim_batch(changes, candidates, request, started_ms)
         claims = with_long_payloads(transaction, claims, candidates)
         changes.save()
         has_more = max(map(len, found)) == request.slots + search.skipped_count
         has_more |= len(candidates) > len(claims) + len(given_up) + skipped_count
-        search = search._replace(skipped_count=skipped_count)
+        search = Search(skipped_count=skipped_count, refused=search.refused)
         self.pending = QueueStep(decisions, claims, given_up, has_more, search)
         return self.pending
 
@@ -376,6 +376,12 @@ class JobStore:
     def _select(self, template: str, **parameters: str | int | None) -> list[Row]:
         (rows,) = self.session.read((template, parameters)).results
         return rows
+
+
+@cache
+def _with_count(template: str, count: int) -> str:
+    """With the limit as a parameter, a server could not reuse its plan."""
+    return template.replace("{count}", str(count))
 
 
 def _is_plain_success(ending: Ending) -> bool:

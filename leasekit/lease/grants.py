@@ -49,7 +49,7 @@ def claim(
     def apply(transaction: Transaction) -> NewEvent:
         old, sink = _parse(resource, transaction.results)
         new, sealed = grant(old, sink, transaction.now)
-        statements.save(transaction, [(old, new)], [(sink, sealed)])
+        statements.seal_and_save(transaction, old, new, sealed)
         event = start_event(old, new, transaction.now)
         if recorder:
             recorder.add(transaction, [event])
@@ -81,7 +81,7 @@ def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
 
 
 def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow]:
-    """Parse GET_LEASE_AND_FENCE, which omits the sink's value because a seal does not change it."""
+    """Parse GET_LEASE_AND_FENCE. Of the sink's row, only the fence is known."""
     (((*lease, fence),),) = results
     return LeaseRow(resource, *lease), SinkRow(resource, fence, 0, 0, None)
 

@@ -115,12 +115,12 @@ class RenewalScheduler:
         # The thread's own. A longer wait for a connection would delay `held.lost`.
         self._session = LazySession(backend, timeout, max_connect_seconds=self._ttl_seconds / 2)
 
-    def add(self, client: LeaseClient) -> None:
-        """Renew a lease for as long as `client.needs_renewal()` is true."""
+    def add(self, *clients: LeaseClient) -> None:
+        """Renew each lease for as long as its `needs_renewal()` is true."""
         with self._lock:
             self._drop_finished()
-            self._renewals.append(_Renewal(client, self._ttl_seconds, self._outage))
-            if self._is_running:
+            self._renewals += [_Renewal(each, self._ttl_seconds, self._outage) for each in clients]
+            if self._is_running or not clients:
                 return
             self._is_running = True
         self._join()  # the previous thread may still be closing its session

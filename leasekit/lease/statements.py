@@ -9,18 +9,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.backends.base import RowUpdate, Transaction, Values
+from leasekit.backends.base import RowUpdate, Transaction
 from leases import LeaseRow, SinkRow
 
 # ---- Storing a decision. A statement that changes no row rolls back its whole transaction.
 
-_OR_RAISE_FENCE: Final = """
+SEAL: Final = RowUpdate("""
+INSERT INTO sink VALUES (?, ?, 0, 0, NULL)
 ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence WHERE sink.fence < excluded.fence
-"""
-SEAL: Final = RowUpdate(
-    one=f"INSERT INTO sink VALUES (?, ?, 0, 0, NULL) {_OR_RAISE_FENCE}",
-    many=f"INSERT INTO sink SELECT *, 0, 0, NULL FROM ({{rows}}) AS new {_OR_RAISE_FENCE}",
-)
+""")
 _OR_REPLACE_VALUE: Final = """
 ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch,
 seq = excluded.seq, value = excluded.value
@@ -69,17 +66,16 @@ def save(
 
     Every transaction locks jobs first, then sink rows and then leases, which prevents deadlocks.
     """
-    values: list[Values] = []
-    fences: list[Values] = []
-    for old, new in sinks:
-        if (new.epoch, new.seq) != (old.epoch, old.seq):
-            values.append((*new, old.fence, old.epoch, old.seq))
-        elif new.fence != old.fence:
-            fences.append((new.resource, new.fence))
-    grants = [(*new, old.epoch, old.deadline) for old, new in leases if new != old]
-    for update, rows in (SWAP_SINK, values), (SEAL, fences), (swap_lease, grants):
-        if rows:
-            transaction.update_rows(update, rows)
+    if rows := [(*new, old.fence, old.epoch, old.seq) for old, new in sinks if new != old]:
+        transaction.update_rows(SWAP_SINK, rows)
+    if grants := [(*new, old.epoch, old.deadline) for old, new in leases if new != old]:
+        transaction.update_rows(swap_lease, grants)
+
+
+def seal_and_save(transaction: Transaction, old: LeaseRow, new: LeaseRow, sink: SinkRow) -> None:
+    """Store a grant without the sink's value, which a hold does not read."""
+    transaction.update_rows(SEAL, [(sink.resource, sink.fence)])
+    save(transaction, [(old, new)])
 
 
 # ---- Renewing on PostgreSQL: one statement for all the leases of a worker, because threads that

@@ -367,7 +367,7 @@ class Attempt:
         self._cleanup.close()
         # Free the handler's local variables, which its exceptions keep in reference cycles.
         self.error = self.calls.decision = self.calls.failure = None
-        if self.exit and not self.exit.stops_worker:
+        if self.exit and self.exit.error is not None and not self.exit.stops_worker:
             self.exit = HandlerExit(self.exit.verdict)
         if reason := self._cancellation.reason:  # the handler's calls may have raised it
             reason.__traceback__ = reason.__context__ = None

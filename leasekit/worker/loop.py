@@ -267,6 +267,7 @@ class Worker:
             return False
         step = self.wait_out(self._complete_and_claim)
         attempts = [self._new_attempt(store, claim) for claim in step.claims]
+        self.scheduler.add(*[each.client for each in attempts])  # first, because setup can be slow
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
         self._poller.note_activity()
         self._report(step.decisions)
@@ -486,7 +487,6 @@ class Worker:
         attempt = Attempt(claim, store, self)
         self._running.append(attempt)
         self._queues.sort(key=claim.queue.__eq__)  # moves it to the end
-        self.scheduler.add(attempt.client)  # now, because setting up the other jobs can take long
         return attempt
 
     def _report(self, decisions: Sequence[Decision]) -> None:

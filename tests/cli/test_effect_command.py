@@ -9,6 +9,7 @@ import sys
 from leasekit.backends.urls import DB_VARIABLE
 from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest, patched_leases
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 EFFECT = shlex.join([*LEASES, "effect"])
 SEND = "sh -c 'echo $LEASE_KEY >> calls; echo receipt'"
@@ -151,6 +152,7 @@ __main__.main(["effect", "mail", "echo", "ran"])"""
         script = f"cd / && echo ${DB_VARIABLE} && {EFFECT} mail echo receipt"
         self.assertEqual(self.run_once(script, "--db", database), (0, "/another.db\nreceipt\n", ""))
 
+    @sqlite_only
     def test_relative_database_path_survives_a_change_of_directory(self):
         script = f"cd / && {EFFECT} mail echo receipt"
         self.assertEqual(self.run_once(script, "--db", self.db.name), (0, "receipt\n", ""))
@@ -159,6 +161,7 @@ __main__.main(["effect", "mail", "echo", "ran"])"""
         self.assertEqual(self.run_once(f"{EFFECT} mail {SEND} >&-"), (0, "", ""))
         self.assertEqual(len(self.calls()), 1)
 
+    @sqlite_only
     def test_steps_are_marked_beside_the_database_if_nothing_else_is_writable(self):
         program = patched_leases(
             "import os; os.access = lambda path, *_, **__: path.startswith(os.getcwd())"
@@ -216,6 +219,7 @@ class UnknownJobTest(EffectCommandTestCase):
         self.assertEqual(self.work(f"{EFFECT} 'the mail' {SEND}"), (0, "receipt\n", ""))
         self.assertEqual((len(self.calls()), (self.folder / "injected").exists()), (3, False))
 
+    @sqlite_only
     def test_status_passes_on_its_database_and_escapes_the_step(self):
         self.run_once(f"{EFFECT} '\x1b[2J' false")
         output = self.run_in_process("status", "--db", self.db.name)[1]

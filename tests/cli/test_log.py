@@ -16,6 +16,7 @@ from tests.cli.support import LogTestCase
 from tests.support.commands import LEASES, TIMEOUT_SECONDS
 from tests.support.holds import clock_ahead, run_empty_block
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 HOSTILE = "a\x1b[2J\n\x7f\x9b\u202eb"
 
@@ -42,6 +43,7 @@ class LogTest(LogTestCase):
             self.assertEqual([line.isprintable() for line in lines], [True, True])
         self.assertEqual(self.events()[0]["name"], HOSTILE)
 
+    @sqlite_only
     def test_since_and_the_date_of_older_events(self):
         with clock_ahead(hours=-72):
             run_empty_block(hold("old", db=self.db))

@@ -14,6 +14,7 @@ from typing import Final
 
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 PRINT_ARGV: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.argv[1:]))")
 SPECIAL_NAMES: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "отчёт 报告"
@@ -157,6 +158,7 @@ class OutcomeTest(CommandTest):
             self.assertEqual((status, stderr.count("\n")), (expected, 1), stderr)
             self.assertIn(command, stderr)
 
+    @sqlite_only
     def test_exit_status_is_kept_if_the_database_disappears(self) -> None:
         script = f"rm '{self.db}'*; mkdir '{self.db}'; exit 4"
         result = self.run_in_process("run", "a", "--", "sh", "-c", script)
@@ -223,6 +225,7 @@ class ContentionTest(CommandTest):
             stderr = holder.communicate(timeout=TIMEOUT_SECONDS)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1))
 
+    @sqlite_only
     def test_loss_between_renewals_is_detected_at_exit(self) -> None:
         report = "--output", "report.md"
         for status in "0", "1":

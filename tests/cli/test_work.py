@@ -9,6 +9,7 @@ import sys
 from typing import Final
 from unittest import mock
 
+from leasekit.backends.urls import locate
 from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, Terminal
 from tests.support.slow import slow
@@ -41,7 +42,7 @@ class AddTest(QueueCommandTestCase):
         for names in ("a\nfile:///b\n", "a\nb\0\n"):
             status, _, stderr = self.run_in_process("add", stdin_text=names)
             self.assertEqual((status, stderr.count("\n")), (2, 1))
-        self.assertFalse(self.db.exists())
+        self.assertFalse(locate(self.environment["LEASES_DB"]).exists())
 
 
 class ForgetTest(QueueCommandTestCase):
@@ -116,7 +117,7 @@ class WorkTest(QueueCommandTestCase):
         )
 
     def test_worker_exits_with_a_notice_if_no_job_was_ever_added(self) -> None:
-        message = f"leases: no jobs have been added to {str(self.db)!r}\n"
+        message = f"leases: no jobs have been added to {self.environment['LEASES_DB']!r}\n"
         self.assertEqual(self.run_in_process("work", "false"), (0, "", message))
 
     @slow

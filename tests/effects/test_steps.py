@@ -32,6 +32,7 @@ from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 
 class ReplayTest(EffectTestCase):
@@ -102,6 +103,7 @@ class ReplayTest(EffectTestCase):
                     held.effect("mail", self.send)
             self.assertEqual(transaction.call_count, expected)
 
+    @sqlite_only
     def test_reading_a_step_costs_the_same_however_many_the_job_has(self):
         def count_instructions(key):
             instructions = []

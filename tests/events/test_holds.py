@@ -29,6 +29,7 @@ from tests.effects.support import LONG_TTL_SECONDS
 from tests.events.support import HistoryTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 
 class HoldHistoryTest(HistoryTestCase):
@@ -147,6 +148,7 @@ class HoldHistoryTest(HistoryTestCase):
         self.clock.sleep(7200)
         self.assertEqual(forget(before=3600), 1)
 
+    @sqlite_only
     def test_refused_claim_takes_no_write_lock(self):
         with hold("a", ttl=LONG_TTL_SECONDS), self.session().transaction():
             self.assertRaises(Taken, run_empty_block, hold("a", ttl=0.2, db=self.db))

@@ -18,6 +18,7 @@ from leasekit.jobs.operations import read_installation
 from tests.jobs.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
 # Prints the outcome of each queue operation that the release has.
@@ -224,6 +225,7 @@ class AtomicityTest(SchemaTestCase):
         self.execute("DROP TABLE leases_queue_order")
         self.assert_succeeds("add", "new")
 
+    @sqlite_only
     def test_killed_migration_leaves_the_old_queue_whole(self) -> None:
         self.write_old_queue()
         before = self.dump()
@@ -305,18 +307,21 @@ class ReadOnlyTest(SchemaTestCase):
             self.assertEqual(copy.get("leases_event", [])[: len(events)], events)
 
     @slow
+    @sqlite_only
     def test_backup_and_salvage_keep_an_old_queue_unmigrated(self) -> None:
         self.write_old_queue()
         self.assert_copies_are_equal(self.db)
         for copy in "salvage.db", "backup.db":
             self.assert_succeeds("add", "--db", copy, "new")
 
+    @sqlite_only
     def test_backup_and_salvage_keep_payloads_and_results(self) -> None:
         self.write_new_queue()
         leasekit.add("later", queue="other", priority=3, delay=600, db=self.address)
         self.assert_copies_are_equal(self.db)
         self.assertEqual(leasekit.result("done", db=self.folder / "salvage.db"), {"out": "é"})
 
+    @sqlite_only
     def test_salvage_copies_the_jobs_if_the_version_is_unreadable(self) -> None:
         self.write_new_queue()
         ((page, size),) = self.query(
@@ -388,6 +393,7 @@ class NewerSchemaTest(SchemaTestCase):
         argv = "run", "--once", "waiting", "echo", "ran"
         self.assert_fails_in_one_line(*argv, expected="schema version")
 
+    @sqlite_only
     def test_backup_and_salvage_are_refused(self) -> None:
         self.assert_commands_are_refused("backup copy.db", "salvage copy.db")
         self.assertFalse(self.db.with_name("copy.db").exists())

@@ -55,6 +55,10 @@ class ClaimTest(unittest.TestCase):
         self.assertEqual((claimed.attempts, claimed.epoch, claimed.worker), (1, 1, "A"))
         self.assertEqual((claimed.sink.fence, claimed.sink.value), (1, None))
 
+    def test_job_that_another_worker_holds_is_left_alone(self):
+        held = claim(NEW_JOB)
+        self.assertIs(claim(held, "B"), held)
+
     def test_new_epoch_exceeds_both_the_lease_epoch_and_the_fence(self):
         for epoch, fence in (7, 3), (3, 7):
             job = NEW_JOB._replace(lease=NEW_JOB.lease._replace(epoch=epoch))

@@ -87,6 +87,14 @@ class SourceRulesTest(unittest.TestCase):
             lines = [node.lineno for node in nodes(path, ast.Assert)]
             self.assertEqual(lines, [], f"{path} uses assert")
 
+    def test_only_the_audited_module_and_the_store_change_leases_and_fences(self):
+        statement = re.compile(r"(INTO|UPDATE|DELETE FROM) (\{schema\}\.)?(lease|sink)\b")
+        paths = [
+            path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
+        ]
+        names = "lease/statements", "postgres/tables"
+        self.assertEqual(paths, [PROJECT_ROOT / f"leasekit/{name}.py" for name in names])
+
     def test_queue_sql_is_only_in_the_schema_and_sql_modules(self):
         statement = re.compile("(FROM|JOIN|INTO|UPDATE|TABLE) leases_queue")
         paths = [

@@ -4,6 +4,7 @@ from leasekit import LeaseLost, add, cancel, connect, hold, status
 from leasekit.backends.urls import locate
 from leasekit.testing import reset, run_job
 from tests.support.queues import QueueTestCase
+from tests.support.sqlite_only import sqlite_only
 
 
 class ResetTest(QueueTestCase):
@@ -53,6 +54,7 @@ class ResetTest(QueueTestCase):
         self.assertRaises(ValueError, reset, "")
         self.assertEqual(self.jobs("name"), [("job",)])
 
+    @sqlite_only
     def test_handle_is_closed(self):
         add("job", db=self.handle)
         reset(self.handle)

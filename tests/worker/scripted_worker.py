@@ -4,7 +4,9 @@
 
 A job is named EXECUTOR-ENDING. Its first attempt runs until the file `go` exists, even if it is
 told to stop, and then ends as its name says. Later attempts succeed at once. A job reports its
-progress by appending a line to NAME.started or NAME.stopped.
+progress by appending a line to NAME.started, NAME.stopped or NAME.ended.
+
+The limit is too long to pass by itself. The clock jumps to it when the file `limit` appears.
 """
 
 import asyncio
@@ -12,18 +14,20 @@ import json
 import os
 import shutil
 import sys
+import threading
 import time
 
 from leasekit import GiveUp, Retry, coroutines, work
 from leasekit.__main__ import main
 
 SLOTS = 8
+LIMIT_SECONDS = 300
 POLL_SECONDS = 0.02
 WAIT_SCRIPT = """
 trap 'echo >> "$LEASE_NAME.stopped"' TERM
 echo >> "$LEASE_NAME.started"
 until [ -e go ]; do sleep 0.05; done
-true
+echo >> "$LEASE_NAME.ended"
 """
 SCRIPT = """
 echo "$LEASE_EPOCH" > "$LEASE_OUTPUT"
@@ -37,17 +41,52 @@ esac
 """
 
 
+class ScriptedClock:
+    """Replaces `time.monotonic`."""
+
+    def __init__(self):
+        self._monotonic = time.monotonic
+        self._offset = 0
+        self._latest_start = None
+
+    def note_start(self):
+        self._latest_start = self._monotonic()
+
+    def __call__(self):
+        now = self._monotonic()
+        if not self._offset and os.path.exists("limit"):
+            # A longer jump would make the handlers count as stuck at once.
+            self._offset = LIMIT_SECONDS - (now - (self._latest_start or now))
+        return now + self._offset
+
+
+class ScriptedTimer(threading.Timer):
+    """Follows that clock."""
+
+    def start(self):
+        self._deadline = time.monotonic() + self.interval
+        super().start()
+
+    def run(self):
+        while not self.finished.wait(POLL_SECONDS):
+            if time.monotonic() >= self._deadline:
+                self.function()
+                return
+
+
 def report(held, progress):
     with open(f"{held.name}.{progress}", "a", encoding="ascii") as file:
         print(file=file)
 
 
 def polls(held):
+    time.monotonic.note_start()
     report(held, "started")
     while not os.path.exists("go"):
         if held.lost.is_set():
             report(held, "stopped")
         yield
+    report(held, "ended")
 
 
 def end(held):
@@ -92,6 +131,7 @@ async def coroutine(held):
 
 
 def run(executor, queue, options):
+    time.monotonic, threading.Timer = ScriptedClock(), ScriptedTimer
     options = {**json.loads(options), "queue": queue}
     options["concurrency"] = 1 if executor == "inline" else SLOTS
     work(print, queue="empty")  # so that imports do not delay one worker's jobs

@@ -18,6 +18,7 @@ from leasekit.worker.loop import MIN_STUCK_HANDLERS
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 LIMIT_SECONDS = 0.5  # the other jobs must finish within it, even on a busy machine
 
@@ -182,6 +183,7 @@ class LimitTest(QueueTestCase):
         add("hang")
         self.assertRaises(group, self.work_with_interrupts, handler)
 
+    @sqlite_only
     def test_handler_that_itself_locks_the_database_runs_out_of_attempts(self):
         def handler(held):
             if held.epoch > 3:

@@ -16,9 +16,9 @@ from typing import NamedTuple
 from leasekit import add, history, status, work
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 from tests.support.slow import slow
+from tests.worker.scripted_worker import LIMIT_SECONDS
 
-LIMIT_SECONDS = 4  # within which a handler can end, even on a busy machine
-EFFECT_PATIENCE_SECONDS = 6  # after which a stopped `effect` has given up waiting
+EFFECT_PATIENCE_SECONDS = 4.5  # after a pause, a stopped `effect` has then given up waiting
 
 
 class Expected(NamedTuple):
@@ -48,14 +48,30 @@ SCENARIOS = {
     "no_fault": ({}, "end", SENT),
     "brief_outage": ({}, "lock end pause unlock", SENT),
     "long_outage": ({"ttl": 1.5}, "lock stopped end pause unlock", OUTAGE),
-    "limit": ({"limit": 1}, "stopped end", TIMED_OUT),
-    "limit_in_an_unrelated_outage": (LIMIT, "lock stopped end unlock", TIMED_OUT),
-    "limit_in_an_outage_after_the_end": (LIMIT, "lock end outlast unlock", HELD_UP),
+    "limit": (LIMIT, "limit stopped end", TIMED_OUT),
+    "limit_in_an_unrelated_outage": (LIMIT, "lock limit stopped end unlock", TIMED_OUT),
+    "limit_in_an_outage_after_the_end": (
+        LIMIT,
+        "lock end ended pause limit outlast unlock",
+        HELD_UP,
+    ),
     "shutdown": (GRACE, "terminate uncounted end", SENT),
     "shutdown_and_kill": (GRACE, "terminate uncounted kill", KILLED),
-    "limit_in_the_grace_period": (LIMIT | GRACE, "terminate uncounted stopped end", TIMED_OUT),
-    "limit_after_the_grace_period": (LIMIT | {"grace": 0}, "terminate stopped limit end", STOPPED),
-    "shutdown_outage_and_limit": (LIMIT | GRACE, "lock terminate end outlast unlock", HELD_UP),
+    "limit_in_the_grace_period": (
+        LIMIT | GRACE,
+        "terminate uncounted limit stopped end",
+        TIMED_OUT,
+    ),
+    "limit_after_the_grace_period": (
+        LIMIT | {"grace": 0},
+        "terminate stopped limit pause end",
+        STOPPED,
+    ),
+    "shutdown_outage_and_limit": (
+        LIMIT | GRACE,
+        "lock terminate end ended pause limit outlast unlock",
+        HELD_UP,
+    ),
 }
 
 
@@ -116,7 +132,6 @@ class OutcomeTableTest(HoldTestCase):
         for name, queue in self.queues.items():
             add(name, queue=queue)
         self.wait_for("started")
-        self.limit_at = time.monotonic() + LIMIT_SECONDS
 
     def start_worker(self, queue, options):
         arguments = queue.split("-")[0], queue, json.dumps(self.options | options)
@@ -162,13 +177,16 @@ class OutcomeTableTest(HoldTestCase):
         time.sleep(1.5)  # longer than a worker's busy timeout
 
     def step_limit(self):
-        time.sleep(max(0, self.limit_at - time.monotonic()))
+        (self.folder / "limit").touch()
 
     def step_outlast(self):
-        time.sleep(max(LIMIT_SECONDS, EFFECT_PATIENCE_SECONDS))
+        time.sleep(EFFECT_PATIENCE_SECONDS)
 
     def step_stopped(self):
         self.wait_for("stopped")
+
+    def step_ended(self):
+        self.wait_for("ended")
 
     def step_uncounted(self):
         uncounted = {("running", 0)}

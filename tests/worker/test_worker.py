@@ -16,6 +16,7 @@ from unittest import mock
 
 from leasekit import Done, Taken, hold
 from leasekit.backends.sqlite import render_sql
+from leasekit.backends.urls import locate
 from leasekit.jobs.admission import Admission
 from leasekit.jobs.sql import LOCK_NEXT_JOBS
 from leasekit.jobs.store import JobStore
@@ -27,6 +28,7 @@ from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase, succeed
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 CRASHING_WORKER = """
 import os
@@ -54,7 +56,7 @@ class AddTest(QueueTestCase):
         for invalid in ("", "nul\0", "\udcff", "file:///report.md"):
             self.assertRaises(ValueError, add, "a", invalid)
         self.assertRaises(TypeError, add, ["a"])
-        self.assertFalse(self.db.exists())
+        self.assertFalse(locate().exists())
 
 
 class WorkTest(QueueTestCase):
@@ -87,6 +89,7 @@ class WorkTest(QueueTestCase):
         self.assertEqual((self.jobs(), self.clock.offset_ns), ([("a", "done", 1)], 0))
 
     @slow
+    @sqlite_only
     def test_claim_cost_does_not_grow_with_completed_delayed_or_other_jobs(self):
         add("a")
         self.work(succeed)
@@ -131,6 +134,7 @@ class WorkTest(QueueTestCase):
     def test_worker_returns_if_no_job_was_ever_added(self):
         self.assertEqual(self.work(fail), [])
 
+    @sqlite_only
     def test_update_ignored_by_a_trigger_raises(self):
         add("a")
         with closing(sqlite3.connect(self.db)) as connection, connection:
@@ -630,8 +634,7 @@ class CancelTest(QueueTestCase):
     def test_job_stays_done_after_its_lease_row_is_deleted(self):
         add("a")
         self.work(succeed)
-        with closing(sqlite3.connect(self.db)) as connection, connection:
-            connection.execute("DELETE FROM lease")
+        self.execute("DELETE FROM lease")
         for function in (cancel, retry):
             self.assertRaises(Done, function, "a")
         self.assertEqual(self.jobs("state"), [("done",)])
@@ -660,8 +663,10 @@ class CancelTest(QueueTestCase):
 
     def test_missing_database_or_unknown_name_raises(self):
         for function in (cancel, retry):
-            self.assertRaisesRegex(FileNotFoundError, "no such database", function, "a")
-        self.assertFalse(self.db.exists())
+            self.assertRaisesRegex(
+                FileNotFoundError, "no such database|no lease tables", function, "a"
+            )
+        self.assertFalse(locate().exists())
         add("b")
         for function in (cancel, retry):
             self.assertRaisesRegex(ValueError, "'a' is not in the queue", function, "a")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import inspect
 import os
-import re
 import time
 import unittest
 from contextlib import ExitStack
@@ -22,7 +20,6 @@ from tests.support.commands import ROOT
 from tests.support.queues import QueueTestCase
 
 SECRET = "s3cret"
-SQLITE_ONLY = re.compile(r"LEASES_DB|self\.db\b")  # matches the source of tests that need a file
 CONNECTIONS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leases'"
 FROM_CLIENTS: Final = "FROM pg_stat_activity WHERE application_name = 'leases'"
 COUNT_LOCK_WAITERS: Final = f"SELECT count(*) {FROM_CLIENTS} AND wait_event_type = 'Lock'"
@@ -32,11 +29,11 @@ TERMINATE_CLIENTS: Final = f"SELECT pg_terminate_backend(pid) {FROM_CLIENTS}"
 class PostgresMixin(unittest.TestCase):
     """Points LEASES_DB at a new schema on the shared server.
 
-    Tests whose source matches SQLITE_ONLY are skipped.
+    Tests that are marked with `sqlite_only` are skipped.
     """
 
     def setUp(self) -> None:
-        if SQLITE_ONLY.search(inspect.getsource(getattr(self, self._testMethodName))):
+        if hasattr(getattr(self, self._testMethodName), "is_sqlite_only"):
             self.skipTest("applies only to SQLite")
         stack = ExitStack()
         self.addCleanup(stack.close)
