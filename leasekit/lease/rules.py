@@ -71,9 +71,8 @@ def write_and_complete(
 
 def result_of(sink: SinkRow | None, initial_epoch: int) -> str:
     """Return the value that the work wrote to the sink, or DEFAULT_RESULT if it wrote none."""
-    if sink is None or sink.value is None or sink.epoch < initial_epoch:
-        return DEFAULT_RESULT
-    return sink.value
+    value = sink.value if sink and sink.epoch >= initial_epoch else None
+    return DEFAULT_RESULT if value is None else value
 
 
 def revoke(row: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:

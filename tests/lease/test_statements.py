@@ -9,21 +9,21 @@ import random
 import time
 from contextlib import suppress
 
-from leasekit import Done, LeaseLost, Taken, TransactionConflict, add
+from leasekit import Done, LeaseLost, Taken, TransactionConflict, add, cancel, forget, hold
 from leasekit.effects.intents import complete_hold
 from leasekit.events.model import NewEvent
 from leasekit.lease import grants, rules, statements
-from leases import Lease
+from leases import LARGEST, Lease
 from tests.conformance import oracle
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
 
-SEEDS = 60
+SEEDS = 80
 STEPS = 12
 TTL_MS = 2
 START_MS = time.time_ns() // 10**6
-CALLS = "claim", "release", "complete", "renew", "reclaim", "write", "seal", "advance"
-DECISIONS = "grant", "seal_and_grant", "write_and_complete", "release", "revoke"
+CALLS = "claim", "release", "complete", "renew", "reclaim", "write", "rewrite", "seal", "advance"
+DECISIONS = "grant", "seal_and_grant", "complete", "write_and_complete", "release", "revoke"
 
 
 class Model:
@@ -76,7 +76,10 @@ class Model:
             self.release(operator, now)
 
     def write(self, lease, now):
-        return self.sink.write(lease.resource, lease.epoch, f"value {now}", seq=now - START_MS)
+        return self.sink.write(lease.resource, lease.epoch, "value")
+
+    def rewrite(self, lease, now):
+        return self.sink.write(lease.resource, lease.epoch, f"value {now}", seq=now)
 
     def seal(self, lease, now):
         return self.sink.seal(lease.resource, lease.epoch + 1)
@@ -86,7 +89,7 @@ class Model:
 
 
 class Database:
-    """The same calls on a session. The last three stand for a low-level client."""
+    """The same calls on a session. The last four stand for a low-level client."""
 
     def __init__(self, session):
         self.session, self.leases, self.sink = session, session.leases, session.sink
@@ -109,7 +112,7 @@ class Database:
     def reclaim(self, lease, now):
         return next(iter(grants.reclaim_unlocked(self.session, [lease], TTL_MS)), None)
 
-    write, seal, advance = Model.write, Model.seal, Model.advance
+    write, rewrite, seal, advance = Model.write, Model.rewrite, Model.seal, Model.advance
 
 
 def read_rows(store, name):
@@ -123,6 +126,8 @@ def decide(decision, row, sink, lease, now):
     """Return the rows after a decision, which equal the old ones after a refusal."""
     if decision == "release":
         return rules.release(row, lease), sink
+    if decision == "complete":
+        return rules.complete(row, lease, "result", now) or row, sink
     if decision == "revoke":
         return rules.revoke(row, sink) if row.result is None else (row, sink)
     if decision != "write_and_complete":
@@ -167,7 +172,7 @@ class OracleTest(QueueTestCase):
             names = [f"{seed}/a", f"{seed}/b"]
             with self.subTest(seed=seed):
                 for _ in range(STEPS):
-                    self.clock.offset_ns += self.random.choice((0, 1, 1, 2)) * 10**6
+                    self.clock.offset_ns += self.random.choice((-1, 0, 1, 1, 2)) * 10**6
                     leases = [*map(self.choose_lease, names)]
                     if self.random.random() < 0.6:
                         self.call(self.random.choice(("claim", *CALLS)), leases[0])
@@ -189,6 +194,35 @@ class OracleTest(QueueTestCase):
                 self.clock.offset_ns += (1 + is_expired) * 10**6
                 self.check_decision(decision, leases, call)
                 self.assert_rows_agree(names)
+
+    def test_last_epoch_is_revoked_with_itself(self):
+        self.database.sink.seal("name", LARGEST - 1)
+        self.database.claim(Lease("name", "A", 0, 0), self.now)
+        cancel("name")
+        row, sink = read_rows(self.database, "name")
+        self.assertEqual((row[1:4], sink.fence), (("leases cancel", LARGEST, 0), LARGEST))
+
+    def test_hold_whose_sink_row_was_deleted_records_the_default_result(self):
+        with hold("name", once=True):
+            self.execute("DELETE FROM sink")
+        self.assertEqual(self.database.leases.get("name").result, "done")
+
+    def test_forget_clears_only_the_results_of_its_names(self):
+        names = "done", "other", "cancelled", "running again"
+        for name in names:
+            lease = self.database.claim(Lease(name, "A", 0, 0), self.now)
+            self.database.write(lease, self.now)
+            if name != "cancelled":
+                self.database.complete(lease, self.now)
+        forget("running again")
+        add("cancelled", "running again")
+        cancel("cancelled")
+        before = [read_rows(self.database, name) for name in names]
+        forget("done", "cancelled")
+        self.assertRaises(ValueError, forget, "running again")
+        before[0] = ("done", "", 1, 0, None), ("done", 1, 0, 0, None)
+        self.assertEqual([read_rows(self.database, name) for name in names], before)
+        self.assertEqual(self.jobs("name"), [("running again",)])
 
     def check_decision(self, decision, leases, call=None):
         """Decide, let `call` come in between, and save. The result must be that of some order."""
