@@ -24,7 +24,7 @@ from leasekit.events.sql import INSERT_EVENT, has_name
 from leasekit.jobs.reasons import WORKER_DIED
 from leasekit.jobs.schema import EFFECT_TABLE, UNCOUNTED_OWNER, VERSION
 from leasekit.jobs.transitions import OpenIntent
-from leasekit.lease import statements
+from leasekit.lease import grants, statements
 from leasekit.lease.statements import FROM_FORGOTTEN, FROM_OPEN_INTENTS, FROM_RESET, IS_IN_USE
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
@@ -58,7 +58,6 @@ _LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 """
 LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
-GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
 _FROM_NAME: Final = """
 FROM (SELECT 1) AS only_row
 LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {name}
@@ -315,7 +314,7 @@ FROM lease LEFT JOIN leases_generation ON name = resource WHERE resource IN
 
 HAS_EFFECT_TABLE: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EFFECT_TABLE}'"
 HAS_EFFECTS: Final = "SELECT 1 FROM leases_effect LIMIT 1"
-LOCK_LEASE: Final = GET_LEASE + " {for_update}"
+LOCK_LEASE: Final = grants.GET_LEASE + " {for_update}"
 # In the order in which the queue updates these rows.
 LOCK_NAME: Final = LOCK_JOB, "SELECT 1 FROM sink WHERE resource = {name} {for_update}", LOCK_LEASE
 _EFFECT_COLUMNS: Final = """

@@ -38,7 +38,7 @@ from leasekit.jobs.outcomes import NO_RESULT, Verdict, VerdictKind
 from leasekit.jobs.rows import Changes, job_queries, join_jobs, parse_lease_and_sink, transact
 from leasekit.jobs.search import Search, SearchAction
 from leasekit.jobs.transitions import AttemptState, JobRecord, Transition
-from leasekit.lease import rules, statements
+from leasekit.lease import grants, rules, statements
 from leases import LARGEST, LeaseRow
 
 
@@ -420,7 +420,7 @@ def _read_evidence(transaction: Transaction, ending: Ending, job: JobRecord | No
             evidence = evidence._replace(missing_result=str(EffectResultUnavailable(*row)))
     if ending.output_lease and kind is not VerdictKind.SUCCEEDED:
         resource = ending.output_lease.resource
-        for row in transaction.select((sql.GET_LEASE, {"name": resource}), 0):
+        for row in transaction.select((grants.GET_LEASE, {"name": resource}), 0):
             evidence = evidence._replace(output_lease=LeaseRow(resource, *row))
     if job and job.open_intent and ending.has_returned:
         attempt: Parameters = {"name": job.name, "epoch": ending.claimed.epoch}

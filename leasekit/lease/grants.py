@@ -12,7 +12,7 @@ from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Final, cast
 
 from leasekit.backends.base import Query, Row, Session, Transaction, clock
-from leasekit.backends.retry import transact
+from leasekit.backends.retry import ConflictLimit, transact
 from leasekit.errors import Done, Taken
 from leasekit.events.model import NewEvent, start_event
 from leasekit.events.recorder import recorder_for
@@ -22,6 +22,7 @@ from leases import Lease, LeaseRow, SinkRow, next_epoch
 if TYPE_CHECKING:  # needs a driver
     from leasekit.backends.postgres.session import PostgresSession
 
+GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
 GET_LEASE_AND_FENCE: Final = """
 SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), result,
     coalesce(fence, 0)
@@ -46,15 +47,6 @@ def claim(
         offset_ms = clock() - now if session.backend.is_server else 0
         raise Taken(resource, old.owner, _to_datetime(old.deadline + offset_ms))
 
-    def apply(transaction: Transaction) -> NewEvent:
-        old, sink = _parse(resource, transaction.results)
-        new, sealed = grant(old, sink, transaction.now)
-        statements.seal_and_save(transaction, old, new, sealed)
-        event = start_event(old, new, transaction.now)
-        if recorder:
-            recorder.add(transaction, [event])
-        return event
-
     query: Query = GET_LEASE_AND_FENCE, {"name": resource}
     now, results = session.read(query)
     row, _ = _parse(resource, results)
@@ -62,9 +54,17 @@ def claim(
         now, results = session.read_replicated(query)
     grant(*_parse(resource, results), now)  # a refused claim takes no write lock
     recorder = recorder_for(session) if is_recorded else None
-    deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
-    event = transact(session, [query], apply)
-    return Lease(resource, owner, event.epoch, deadline), event
+    limit = ConflictLimit()
+    while True:
+        deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
+        with limit, session.transaction(query) as transaction:
+            old, sink = _parse(resource, transaction.results)
+            new, sealed = grant(old, sink, transaction.now)
+            statements.seal_and_save(transaction, old, new, sealed)
+            event = start_event(old, new, transaction.now)
+            if recorder:
+                recorder.add(transaction, [event])
+            return Lease(resource, owner, new.epoch, deadline), event
 
 
 def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
@@ -72,12 +72,12 @@ def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
     recorder = recorder_for(session) if ending else None
 
     def apply(transaction: Transaction) -> None:
-        row, _ = _parse(lease.resource, transaction.results)
-        statements.save(transaction, [(row, rules.release(row, lease))])
+        rows = [LeaseRow(lease.resource, *columns) for columns in transaction.results[0]]
+        statements.save(transaction, [(row, rules.release(row, lease)) for row in rows])
         if recorder and ending:
             recorder.add_ending(transaction, ending)
 
-    transact(session, [(GET_LEASE_AND_FENCE, {"name": lease.resource})], apply)
+    transact(session, [(GET_LEASE, {"name": lease.resource})], apply)
 
 
 def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow]:

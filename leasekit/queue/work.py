@@ -52,8 +52,8 @@ def work(
     Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
     `leasekit.sql.record_once` makes database writes idempotent, and `Held.effect` keeps external
     calls from being repeated. Even with `attempts=1`, a job runs again if its worker is shut down
-    during the attempt. Completion is recorded once, and a stale worker cannot overwrite its
-    successor's result or file.
+    during the attempt and can record that. Completion is recorded once, and a stale worker cannot
+    overwrite its successor's result or file.
 
     An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
     required output, or if its worker dies. It also fails if `function` calls `sys.exit()`, or

@@ -14,9 +14,9 @@ from typing import Final
 
 from leasekit.backends.base import ServerLocation, Session
 from leasekit.backends.retry import DATABASE_ERRORS, is_transient
-from leasekit.jobs import sql
 from leasekit.jobs.names import quoted
 from leasekit.jobs.transitions import JobRecord
+from leasekit.lease import grants
 from leases import LeaseRow
 
 MAX_NAMES: Final = 1000  # whose latest epoch is remembered
@@ -67,7 +67,7 @@ class DataLossWatch:
             if location != self._location and self._check_timeline(session):
                 self._location = location
             if name := next(reversed(self._epochs), None):  # a loss takes the latest claim first
-                (rows,) = session.read((sql.GET_LEASE, {"name": name})).results
+                (rows,) = session.read((grants.GET_LEASE, {"name": name})).results
                 self.note_epoch(name, LeaseRow(name, *rows[0]).epoch if rows else 0)
 
     def _check_timeline(self, session: Session) -> bool:

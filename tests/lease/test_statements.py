@@ -8,6 +8,7 @@ import itertools
 import random
 import time
 from contextlib import suppress
+from unittest import mock
 
 from leasekit import Done, LeaseLost, Taken, TransactionConflict, add, cancel, forget, hold
 from leasekit.effects.intents import complete_hold
@@ -181,7 +182,7 @@ class OracleTest(QueueTestCase):
                     self.assert_rows_agree(names)
 
     def test_each_call_between_a_decision_and_its_statements(self):
-        starts = (), ("claim",), ("claim", "write"), ("claim", "release"), ("claim", "reclaim")
+        starts = [(), ("claim",), *(("claim", each) for each in ("rewrite", "seal", "release"))]
         cases = itertools.product(starts, DECISIONS, CALLS, (0, 1), (0, 1))
         for number, (start, decision, call, is_expired, is_batch) in enumerate(cases):
             if is_batch and (not self.database.session.backend.is_server or is_expired):
@@ -194,6 +195,17 @@ class OracleTest(QueueTestCase):
                 self.clock.offset_ns += (1 + is_expired) * 10**6
                 self.check_decision(decision, leases, call)
                 self.assert_rows_agree(names)
+
+    def test_claim_after_a_conflict_returns_the_stored_deadline(self):
+        def conflict_once(*arguments):
+            patch.stop()
+            self.clock.sleep(1)
+            raise TransactionConflict
+
+        patch = mock.patch.object(statements, "seal_and_save", conflict_once)
+        patch.start()
+        lease = self.database.claim(Lease("name", "A", 0, 0), self.now)
+        self.assertEqual(lease, self.database.leases.get("name")[:4])
 
     def test_last_epoch_is_revoked_with_itself(self):
         self.database.sink.seal("name", LARGEST - 1)
@@ -218,6 +230,7 @@ class OracleTest(QueueTestCase):
         add("cancelled", "running again")
         cancel("cancelled")
         before = [read_rows(self.database, name) for name in names]
+        self.assertEqual([sink.value for _, sink in before], ["value"] * 3 + [None])
         forget("done", "cancelled")
         self.assertRaises(ValueError, forget, "running again")
         before[0] = ("done", "", 1, 0, None), ("done", 1, 0, 0, None)

@@ -55,7 +55,7 @@ PLAN_FOR_ALL_ROWS: Final[Query] = "SET LOCAL cursor_tuple_fraction = 1", {}
 class PostgresReader:
     """Runs queries on the connection that `manager` owns. It creates no table."""
 
-    _needs_writable = False
+    _writes = False
 
     def __init__(
         self, backend: Backend, manager: ConnectionManager, timeout_seconds: float
@@ -75,44 +75,42 @@ class PostgresReader:
         def fetch(cursor: str, count: int) -> list[Row]:
             return manager.select([(f"FETCH {count} FROM {cursor}", {})])[0]
 
-        with self._begin(BEGIN_SNAPSHOT, [PLAN_FOR_ALL_ROWS]) as (now, _):
-            manager.extend_statement_timeout(SCAN_TIMEOUT_SECONDS)
-            results = []
-            for number, (template, parameters) in enumerate(queries):
-                cursor = f"leases_{number}"
-                # Otherwise, the time would differ from one round trip to the next.
-                declare = f"DECLARE {cursor} CURSOR FOR {template.replace('{now}', '{began}')}"
-                manager.select(_render([(declare, {**parameters, "began": now})]))
-                results.append(RowSpool(partial(fetch, cursor)))
-            return now, results
+        with translate_errors():
+            try:
+                now, _ = self._begin(BEGIN_SNAPSHOT, [PLAN_FOR_ALL_ROWS])
+                manager.extend_statement_timeout(SCAN_TIMEOUT_SECONDS)
+                results = []
+                for number, (template, parameters) in enumerate(queries):
+                    cursor = f"leases_{number}"
+                    # Otherwise, the time would differ from one round trip to the next.
+                    declare = f"DECLARE {cursor} CURSOR FOR {template.replace('{now}', '{began}')}"
+                    manager.select(_render([(declare, {**parameters, "began": now})]))
+                    results.append(RowSpool(partial(fetch, cursor)))
+                return now, results
+            finally:
+                manager.rollback()
 
     def _run_and_commit(self, begin_sql: str, *queries: Query) -> Snapshot:
         """Run a transaction in one round trip. It is sent again if the connection was lost."""
-        with self._begin(begin_sql, [*queries, (COMMIT, {})]) as snapshot:
-            return snapshot
-
-    @contextmanager
-    def _begin(self, begin_sql: str, queries: Sequence[Query]) -> Iterator[Snapshot]:
-        """Begin a transaction and run `queries` in one round trip. Roll back unless it commits."""
-        manager, timeout = self._manager, self.busy_timeout_seconds
         with translate_errors():
-            try:
-                results = manager.begin(
-                    begin_sql, timeout, _render(queries), needs_writable=self._needs_writable
-                )
-                # Each transaction updates it, because a pooler hides restarts and failovers.
-                self.backend.location = ServerLocation(
-                    manager.server.database, manager.quoted_schema
-                )
-                yield Snapshot(manager.server.now, results)
+            try:  # not in a generator, which an interrupt could leave to end a later transaction
+                return self._begin(begin_sql, [*queries, (COMMIT, {})])
             finally:
-                manager.rollback()
+                self._manager.rollback()
+
+    def _begin(self, begin_sql: str, queries: Sequence[Query]) -> Snapshot:
+        """Begin a transaction, read the server's clock and run `queries`, in one round trip."""
+        manager, timeout = self._manager, self.busy_timeout_seconds
+        results = manager.begin(begin_sql, timeout, _render(queries), needs_writable=self._writes)
+        # Each transaction updates it, because a pooler hides restarts and failovers.
+        self.backend.location = ServerLocation(manager.server.database, manager.quoted_schema)
+        return Snapshot(manager.server.now, results)
 
 
 class PostgresSession(PostgresReader):
     """Implements `Session`."""
 
-    _needs_writable = True
+    _writes = True
 
     def __init__(
         self, backend: Backend, manager: ConnectionManager, timeout_seconds: float
@@ -174,10 +172,13 @@ class PostgresSession(PostgresReader):
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[PostgresTransaction]:
         """Begin a transaction and run `queries`. Commit its updates when the block ends."""
-        with self._begin(BEGIN_WRITE, queries) as snapshot:
-            transaction = PostgresTransaction(self._manager, snapshot)
-            yield transaction
-            transaction.commit()
+        with translate_errors():
+            try:
+                transaction = PostgresTransaction(self._manager, self._begin(BEGIN_WRITE, queries))
+                yield transaction
+                transaction.commit()
+            finally:
+                self._manager.rollback()
 
     def write_and_commit(self, query: Query) -> list[Row]:
         """Send a repeatable statement with its COMMIT, so that a pause cannot keep its locks."""
