@@ -137,11 +137,9 @@ def decide(job: JobRecord | None, now: int, ending: Ending, evidence: Evidence) 
             is_last = ending.has_returned and evidence.has_earlier_intent
             new = apply_rule(job, now, verdict, ending.lease, 0 if is_last else ending.max_attempts)
         case Standing.ORPHANED, _:
-            orphan, outage = (
-                ending.lease._replace(epoch=job.lease.epoch),
-                Verdict(VerdictKind.OUTAGE),
-            )
-            return _reject(apply_rule(job, now, outage, orphan, ending.max_attempts), ending)
+            orphan = ending.lease._replace(epoch=job.lease.epoch)
+            new = apply_rule(job, now, Verdict(VerdictKind.OUTAGE), orphan, ending.max_attempts)
+            return _reject(new, ending)
         case _:
             return _reject(job, ending)
     return Decision(new, _list_events(job, new, ending, verdict), verdict, job.state == "given up")

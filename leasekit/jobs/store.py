@@ -157,12 +157,8 @@ class JobStore:
         changes = Changes(transaction, self._recorder)
         decisions = _decide_all(transaction, changes, endings, jobs)
 
-        search = self._search
-        postponed = search.postpone(
-            [each.job for each in candidates],
-            transaction.now,
-            has_standbys=transaction.has_standbys,
-        )
+        search, free_jobs = self._search, [each.job for each in candidates]
+        postponed = search.postpone(free_jobs, changes.now, has_standbys=transaction.has_standbys)
         if postponed:
             changes.save()
             if postponed.action is SearchAction.PROMOTE:

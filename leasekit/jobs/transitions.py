@@ -67,10 +67,6 @@ class JobRecord(NamedTuple):
         """Return whether the job is open, and its latest attempt has no recorded outcome."""
         return self.state == "open" and self.attempt is not AttemptState.ENDED
 
-    def is_running_under(self, lease: Lease) -> bool:
-        """Return whether the attempt that holds `lease` is current and has no recorded outcome."""
-        return self.awaits_outcome() and rules.is_current(self.lease, lease)
-
     def was_presumed_dead(self) -> bool:
         """Return whether a claim ended the latest attempt, whose lease has not been released.
 

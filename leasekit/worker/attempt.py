@@ -35,6 +35,7 @@ from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
+from leasekit.lease.rules import is_current
 from leasekit.worker import exits
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.faults import FaultWatch
@@ -183,8 +184,8 @@ class Attempt:
             lease = self.client.lease
 
             def set_staging_dir(job: JobRecord, now: int) -> JobRecord:
-                is_current = job.is_running_under(lease)
-                return job._replace(staging_dir=output.staging_dir) if is_current else job
+                is_running = job.awaits_outcome() and is_current(job.lease, lease)
+                return job._replace(staging_dir=output.staging_dir) if is_running else job
 
             job, _ = self._worker.wait_out(partial(self._store.update, self.name, set_staging_dir))
             if job is None or not job.is_held_by(lease):
