@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import math
 import os
+import re
 import sqlite3
 import stat
 import threading
@@ -67,6 +68,13 @@ DIALECT: Final = Dialect(
 def render_sql(template: str) -> str:
     """Translate a SQL template for SQLite."""
     return template.format_map(DIALECT)
+
+
+@cache
+def _with_positions(template: str) -> tuple[str, list[str]]:
+    """Return the SQL with a `?` for each parameter, and the names of those."""
+    parts = re.split(r":(\w+)", render_sql(template))
+    return "?".join(parts[::2]), parts[1::2]
 
 
 class SQLiteBackend:
@@ -178,6 +186,7 @@ class _SessionLeaseTable(LeaseTable):
     def __init__(self, path: str, timeout_seconds: float) -> None:
         super().__init__(path, timeout=timeout_seconds)
         self.query = self._db.query
+        self.execute = self._db.execute
         # Unlike the SQL of a `together` block, these statements may change leases and fences.
         self.execute_in_block = self._db.execute_in_block
 
@@ -230,6 +239,8 @@ class SQLiteSession:
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction, which locks every table."""
+        if change.numbered_insert and len(change.names) == 1 and self._insert_one(change):
+            return [1]
         with self.leases.together() as connection:
             shared = {**change.parameters, "now": clock()}
 
@@ -249,6 +260,13 @@ class SQLiteSession:
                     for row in connection.execute(render_sql(template), parameters).fetchall()
                 )
             return counts
+
+    def _insert_one(self, change: BulkChange) -> bool:
+        """Add one job without a block, which costs more than the insert. Skip an existing one."""
+        (template,), (name,), (value,) = change.statements, change.names, change.values or [None]
+        parameters = {**change.parameters, "now": clock(), "name": name, "value": value}
+        statement, keys = _with_positions(template)
+        return self.leases.execute(statement, *map(parameters.__getitem__, keys))
 
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and the file was not replaced."""

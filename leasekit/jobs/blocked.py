@@ -7,14 +7,20 @@ from typing import Final
 
 from leasekit.backends.base import Parameters, Session
 from leasekit.backends.shared_session import SharedSession
+from leasekit.events.model import BLOCKED_DETAIL
 from leasekit.jobs import sql
 from leasekit.jobs.lock_waits import Blockage
-from leasekit.jobs.reasons import ReasonKind, describe_lock_wait
+from leasekit.jobs.reasons import ReasonKind
 from leasekit.jobs.transitions import JobRecord
 from leasekit.text import storable_text
 
 MAX_WAITS: Final = 100  # for a lock that may be the job's own; their delays add up to 70 minutes
 MAX_DELAY_MS: Final = 60_000
+
+
+def describe_wait(number: int, detail: str) -> str:
+    """Return the reason of a job that is blocked for that many times in a row."""
+    return f"{BLOCKED_DETAIL} (wait {number}): {detail}"
 
 
 def delay_ms(number: int) -> int:
@@ -40,7 +46,7 @@ class ReasonWriter:
         number = self._claimed.reason.lock_waits
         reason = None if number else self._claimed.reason.text  # the attempt still knows the number
         if blockage:
-            reason = describe_lock_wait(number + 1, storable_text(blockage.detail))
+            reason = describe_wait(number + 1, storable_text(blockage.detail))
         attempt: Parameters = {"name": self._claimed.name, "epoch": self._claimed.epoch}
         with session.transaction() as transaction:
             reason = reason and transaction.make_storable(reason)

@@ -19,14 +19,7 @@ from leasekit.events.model import (
 from leasekit.jobs import blocked, transitions
 from leasekit.jobs.events import FINAL_KINDS, describe_revival, final_event
 from leasekit.jobs.outcomes import Verdict, VerdictKind
-from leasekit.jobs.reasons import (
-    HELD_UP_TEXT,
-    NO_REASON,
-    Reason,
-    ReasonKind,
-    decode_reason,
-    describe_lock_wait,
-)
+from leasekit.jobs.reasons import HELD_UP_TEXT, NO_REASON, Reason, ReasonKind, decode_reason
 from leasekit.jobs.transitions import JobRecord, OpenIntent
 from leasekit.lease.rules import CANCEL_OWNER, is_same_grant
 from leasekit.text import storable_text
@@ -185,7 +178,7 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
             kind, reason = VerdictKind.TIMED_OUT, HELD_UP_AGAIN_REASON
         case _ if kind in LOCK_WAITS:
             number = ending.claimed.reason.lock_waits + 1
-            reason, delay_ms = describe_lock_wait(number, reason), blocked.delay_ms(number)
+            reason, delay_ms = blocked.describe_wait(number, reason), blocked.delay_ms(number)
             is_endless = kind is VerdictKind.LOCKED and number > blocked.MAX_WAITS
             if is_endless or job.open_intent >= OpenIntent.REPORTED:
                 kind = VerdictKind.FAILED

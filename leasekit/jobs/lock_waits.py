@@ -60,22 +60,19 @@ def find_other_locker(error: BaseException | None, backend: Backend) -> Blockage
     return None
 
 
-class Waits:
-    """The calls of one holder that a database may be holding up. Any thread can use it."""
-
-    def __init__(self) -> None:
-        self._starts: list[float] = []
+class Waits(list[float]):
+    """When each call began that a database may be holding up. Any thread can use it."""
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
         """Mark a block that only calls the database, or sleeps before it tries again."""
         started = time.monotonic()
-        self._starts.append(started)
+        self.append(started)
         try:
             yield
         finally:
-            self._starts.remove(started)
+            self.remove(started)
 
     def is_waiting(self) -> bool:
         """Return whether any such block has lasted too long for a call that is not held up."""
-        return any(time.monotonic() - each >= MIN_WAIT_SECONDS for each in self._starts.copy())
+        return any(time.monotonic() - each >= MIN_WAIT_SECONDS for each in self.copy())

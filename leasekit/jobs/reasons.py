@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from leasekit.events.model import BLOCKED_DETAIL
 
 HELD_UP_TEXT: Final = "the lease database held it up, and its limit passed"  # more can follow
-_BLOCKED_PATTERN: Final = rf"{BLOCKED_DETAIL} \(wait (\d{{1,9}})\)"
+_BLOCKED_PATTERN: Final = rf"{BLOCKED_DETAIL} \(wait (\d{{1,9}})\)"  # see `blocked.describe_wait`
 
 
 class ReasonKind(Enum):
@@ -47,8 +47,3 @@ def decode_reason(text: str | None) -> Reason:
         return Reason(text, ReasonKind.HELD_UP)
     lock_waits = int(found[1]) if (found := re.match(_BLOCKED_PATTERN, text)) else 0
     return Reason(text, ReasonKind.BLOCKED if lock_waits else ReasonKind.OTHER, lock_waits)
-
-
-def describe_lock_wait(number: int, detail: str) -> str:
-    """Return the text for a job that is blocked for that many times in a row."""
-    return f"{BLOCKED_DETAIL} (wait {number}): {detail}"

@@ -76,20 +76,12 @@ def run_attempt(
 
     if not iscoroutinefunction(handler):
         worker.run(InlineExecutor(worker, call))
-    elif _has_running_loop():
+    elif asyncio._get_running_loop():
         with ThreadPoolExecutor(1) as thread:
             thread.submit(copy_context().run, asyncio.run, run_async()).result()
     else:
         asyncio.run(run_async())
     return AttemptResult(worker.has_claimed, errors.first)
-
-
-def _has_running_loop() -> bool:
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return False
-    return True
 
 
 class _ErrorCollector:
