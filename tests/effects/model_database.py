@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from types import SimpleNamespace
 from typing import Final, NamedTuple
 from unittest import mock
@@ -86,6 +86,7 @@ class Database(NamedTuple):
         calls = (row for row in self.effects if row and row.state in ("open", "done"))
         return any(self.has_intent_before(row.epoch) for row in calls if not row.may_repeat)
 
+    @cache  # noqa: B019  # the searches read the same few rows again and again
     def read_job(self) -> JobRecord | None:
         if self.job is None:
             return None
