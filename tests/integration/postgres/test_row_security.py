@@ -13,6 +13,7 @@ from leasekit import ServerError, add, forget, history, hold, result, retry, sta
 from leasekit.backends import row_security
 from leasekit.backends.urls import locate
 from tests.integration.support.backend import PostgresMixin
+from tests.integration.support.postgres import server
 from tests.support.holds import HoldTestCase, run_empty_block
 from tests.support.queues import succeed
 
@@ -62,7 +63,7 @@ class RowSecurityTest(PostgresMixin, HoldTestCase):
         self.secure("leases_queue", "USING (current_setting('app.tenant', true) = 'a')")
         self.assertEqual(self.count_warnings(status), 1)
         self.assertEqual(self.count_warnings(partial(work, succeed)), 1)
-        self.execute(f"ALTER ROLE {self.role} SET app.tenant = 'a'")
+        server().ask(f"ALTER ROLE {self.role} SET app.tenant = 'a'")  # it requires a superuser
         self.assertEqual(
             self.count_warnings(lambda db: work(succeed, db=f"{db}&application_name=a")), 0
         )
