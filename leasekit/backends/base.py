@@ -87,6 +87,11 @@ class BulkChange(NamedTuple):
     values: Sequence[str | None] = ()  # one for each name; without them, `{each_value}` is NULL
     numbers: Sequence[int] = ()  # likewise for `{each_number}`; the backend supplies them
 
+    def to_single_query(self) -> Query:
+        """Return the only statement, with the parameters for the only name."""
+        (template,), (name,), (value,) = self.statements, self.names, self.values or [None]
+        return template, {**self.parameters, "name": name, "value": value}
+
 
 class RowUpdate(NamedTuple):
     """A compare-and-swap in two forms, which take the same values for each row."""
@@ -171,7 +176,7 @@ class Session(Protocol):
         """Run statements for many names in one transaction; return each one's changed row count."""
 
     def is_usable(self) -> bool:
-        """Return whether the calling thread owns this session, and the file was not replaced."""
+        """Return whether the calling thread owns this session, and a new call can use it."""
 
     def close(self) -> None:
         """Close the session, unless it is closed. Any thread can do so while it is not in use."""

@@ -33,6 +33,7 @@ from leasekit.backends.spool import RowSpool
 from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, LeaseTable, identify_file, is_mounted
 
+HEADER: Final = b"SQLite format 3\0"
 SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database
 READ_ONLY_MESSAGE: Final = "attempt to write a readonly database"
 JOURNAL_HINT: Final = (
@@ -189,6 +190,7 @@ class _SessionLeaseTable(LeaseTable):
         self.execute = self._db.execute
         # Unlike the SQL of a `together` block, these statements may change leases and fences.
         self.execute_in_block = self._db.execute_in_block
+        self.authorizer = self._db.authorizer
 
 
 class SQLiteSession:
@@ -234,6 +236,8 @@ class SQLiteSession:
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
+        if self.leases.authorizer.in_block:  # an interrupt left it open, so it will never commit
+            raise sqlite3.OperationalError(f"database is locked (database: {self.backend.address})")
         with self.leases.together() as connection:
             yield SQLiteTransaction(self.leases, connection, queries)
 
@@ -263,17 +267,17 @@ class SQLiteSession:
 
     def _insert_one(self, change: BulkChange) -> bool:
         """Add one job without a block, which costs more than the insert. Skip an existing one."""
-        (template,), (name,), (value,) = change.statements, change.names, change.values or [None]
-        parameters = {**change.parameters, "now": clock(), "name": name, "value": value}
+        template, parameters = change.to_single_query()
+        parameters = {**parameters, "now": clock()}
         statement, keys = _with_positions(template)
         return self.leases.execute(statement, *map(parameters.__getitem__, keys))
 
     def is_usable(self) -> bool:
-        """Return whether the calling thread owns this session, and the file was not replaced."""
+        """Return whether this thread owns the idle session, and the file was not replaced."""
         with suppress(sqlite3.OperationalError):  # an outage, which the next write reports
             if identify_file(self.backend.address) != self._file_id:
                 return False
-        return threading.get_ident() == self._thread_id
+        return threading.get_ident() == self._thread_id and not self.leases.authorizer.in_block
 
     def has_left_wal_behind(self) -> bool:
         """Return whether the file was removed or replaced, but its WAL is still in place."""
@@ -343,6 +347,12 @@ def database_files(path: str) -> list[str]:
     """Return the real paths of a database and of the files that SQLite may create next to it."""
     real_path = os.path.realpath(path)
     return [real_path + suffix for suffix in ("", *SIDECAR_SUFFIXES)]
+
+
+def is_database(path: str) -> bool:
+    """Return whether a file begins as a SQLite database does."""
+    with open(path, "rb") as file:
+        return file.read(len(HEADER)) == HEADER
 
 
 def idle_version(path: str) -> tuple[int, int, int] | None:

@@ -26,9 +26,8 @@ _FROM_ONE_NAME: Final = f"FROM ({SHARE_CHANGES}, {{name}} AS name, {{value}} AS 
 
 def single_insert(change: BulkChange) -> Query:
     """Return an insert of one job as a single statement, which also takes the lock."""
-    (template,), (name,), (value,) = change.statements, change.names, change.values or [None]
-    template = template.replace("{from_names}", _FROM_ONE_NAME) + "RETURNING 1"
-    return template, {**change.parameters, "name": name, "value": value}
+    template, parameters = change.to_single_query()
+    return template.replace("{from_names}", _FROM_ONE_NAME) + "RETURNING 1", parameters
 
 
 def split_names(change: BulkChange) -> list[slice]:

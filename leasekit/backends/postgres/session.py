@@ -177,8 +177,12 @@ class PostgresSession(PostgresReader):
                 transaction = PostgresTransaction(self._manager, self._begin(BEGIN_WRITE, queries))
                 yield transaction
                 transaction.commit()
-            finally:
+            except GeneratorExit:  # collected after an interrupt, perhaps in a later transaction
+                raise
+            except BaseException:
                 self._manager.rollback()
+                raise
+            self._manager.rollback()
 
     def write_and_commit(self, query: Query) -> list[Row]:
         """Send a repeatable statement with its COMMIT, so that a pause cannot keep its locks."""

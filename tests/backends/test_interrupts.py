@@ -1,0 +1,34 @@
+"""A write on SQLite must not join the transaction of an interrupted call, which never commits."""
+
+import itertools
+import sqlite3
+from contextlib import closing, suppress
+
+from leasekit import add
+from leasekit.backends.urls import locate
+from leasekit.jobs.store import JobStore
+from tests.backends.support import HandleTestCase
+from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.interrupts import interrupt_each_step
+
+
+class InterruptTest(HandleTestCase):
+    def test_job_that_is_added_while_handling_the_interrupt_is_stored_or_refused(self):
+        names = map(str, itertools.count())
+        add("first", db=self.handle)
+        added = set()
+        for _ in interrupt_each_step(lambda: add(next(names), next(names), db=self.handle)):
+            with suppress(RuntimeError):
+                add(name := next(names), db=self.handle)
+                added.add(name)
+        self.assertLessEqual({*added, "first"}, set(self.names()))
+        self.assertTrue(added)
+
+    def test_transaction_of_a_worker_is_committed_or_refused(self):
+        add("job")
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
+            store = JobStore(session)
+            for number, _ in enumerate(interrupt_each_step(lambda: store.find("job")), 1):
+                with suppress(sqlite3.OperationalError):
+                    store.update("job", lambda job, now, n=number: job._replace(attempts=n))
+                    self.assertEqual(self.jobs("attempts"), [(number,)])
