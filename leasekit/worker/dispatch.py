@@ -65,23 +65,24 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         run_synchronously(_finish(held, None, is_async=False))
         return value
 
+    def call_in_hook(held: Held, hook: Hook) -> object:
+        stack = ExitStack()
+        try:
+            stack.enter_context(hook(held))
+            return call_handler(held)
+        except BaseException:
+            # In a `with` statement, the hook could suppress the error and so complete the job.
+            stack.__exit__(*sys.exc_info())
+            raise
+        finally:
+            stack.close()
+
     def run(held: Held) -> object:
         has_work_context.set(True)
         enter_work(held)  # each handler has its own context
         connections.prepare()
         try:
-            if around is None:
-                return call_handler(held)
-            stack = ExitStack()
-            stack.enter_context(around(held))
-            try:
-                value = call_handler(held)
-            except BaseException:
-                # In a `with` statement, the hook could suppress the error and so complete the job.
-                stack.__exit__(*sys.exc_info())
-                raise
-            stack.close()
-            return value
+            return call_handler(held) if around is None else call_in_hook(held, around)
         finally:
             connections.release()
 
@@ -110,16 +111,16 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
         if around is None:
             return await call_handler(held)
         stack, manager = AsyncExitStack(), around(held)
-        if isinstance(manager, AbstractAsyncContextManager):
-            await stack.enter_async_context(manager)
-        else:
-            stack.enter_context(manager)
         try:
-            value = await call_handler(held)
+            if isinstance(manager, AbstractAsyncContextManager):
+                await stack.enter_async_context(manager)
+            else:
+                stack.enter_context(manager)
+            return await call_handler(held)
         except BaseException:
             await stack.__aexit__(*sys.exc_info())
             raise
-        await stack.aclose()
-        return value
+        finally:
+            await stack.aclose()
 
     return run
