@@ -1,6 +1,6 @@
-"""A worker whose claim failed at the commit must not mistake another worker's claim for its own."""
+"""A worker must not mistake another worker's claim for its own."""
 
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from unittest import mock
 
@@ -44,6 +44,16 @@ class FailedClaimTest(QueueTestCase):
     def test_shutdown_does_not_requeue_the_other_claim(self):
         self.store.requeue_pending_claims()
         self.assertEqual(self.jobs("attempts, owner"), [(1, "host:1")])
+
+
+class HeldJobTest(QueueTestCase):
+    def test_job_that_the_query_finds_free_is_skipped_if_its_lease_has_not_expired(self):
+        """On PostgreSQL, a query runs slightly after the transaction has read the clock."""
+        add("job")
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
+            self.assertEqual(len(JobStore(session).complete_and_claim([], CLAIM).claims), 1)
+            an_hour_later = CLAIM._replace(grace_ms=-3_600_000)
+            self.assertEqual(JobStore(session).complete_and_claim([], an_hour_later).claims, [])
 
 
 class OrphanedLeaseTest(QueueTestCase):
