@@ -40,10 +40,9 @@ apt_install() {
 # The tests import few of the installed modules, so compiling them all would waste time.
 pip_install() { "$bin/python" -m pip install --no-compile --quiet --disable-pip-version-check "$@"; }
 
-# install_group NAME: uv saves most of a minute, but does not read pip's settings, such as a mirror.
 install_group() {
-    pip_install 'pip>=25.1' uv
-    "$bin/uv" pip install --quiet --python "$bin/python" --group "$1" || pip_install --group "$1"
+    pip_install 'pip>=25.1'
+    pip_install --group "$1"
 }
 
 create_venv() { python3 -m venv "$1" || { apt_install python3-venv; python3 -m venv "$1"; }; }
