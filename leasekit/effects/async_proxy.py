@@ -17,20 +17,16 @@ async def _model(*args: object, **kwargs: object) -> None:
     """Lend its code object to every proxy."""
 
 
-def as_coroutine_function(function: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[..., Any]:
-    """Return a proxy that `inspect` takes for `function`, had that been an `async def`."""
-    return _CoroutineFunction(function)
-
-
-class _CoroutineFunction:
-    """It has the function's attributes, including `__class__`, which `isinstance` reads."""
+class AsyncProxy:
+    """Has the function's attributes, including `__class__`, which `isinstance` reads."""
 
     __slots__ = "__weakref__", "_function"
 
-    def __init__(self, function: Callable[..., Any]) -> None:
+    def __init__(self, function: Callable[..., Coroutine[Any, Any, Any]]) -> None:
         object.__setattr__(self, "_function", function)
 
     def __call__(self, /, *args: object, **kwargs: object) -> Any:
+        """Call the function now, and return its coroutine."""
         return _function_of(self)(*args, **kwargs)
 
     def __get__(self, instance: object, owner: type | None = None) -> Callable[..., Any]:
@@ -54,5 +50,5 @@ class _CoroutineFunction:
         return repr(_function_of(self))
 
 
-def _function_of(proxy: _CoroutineFunction) -> Any:
+def _function_of(proxy: AsyncProxy) -> Any:
     return object.__getattribute__(proxy, "_function")

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from leasekit.callables import list_bound_values
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects import arguments, encoding, frameworks, graph_runs, graph_tasks
-from leasekit.effects.async_proxy import as_coroutine_function
+from leasekit.effects.async_proxy import AsyncProxy
 from leasekit.effects.call_site import CallSite
 from leasekit.effects.calls import ActiveCall, ticks
 from leasekit.effects.functions import StepUse, UserFunction, check_options
@@ -173,7 +173,7 @@ class _Definition:
         vars(wrapper)["__signature__"] = self.visible_signature
         key = self.options.key
         wrapper.__annotations__ = {k: v for k, v in self._annotations.items() if k != key}
-        return as_coroutine_function(wrapper) if self.is_async else wrapper
+        return AsyncProxy(wrapper) if self.is_async else wrapper
 
 
 class _Tool:

@@ -102,8 +102,8 @@ async def lock_fence(
     arguments = {"schema": location.quoted_schema.encode().hex(), **_describe_lease(gate)}
     row = await lock.acquire(LOCK_WITH_ARGUMENTS, arguments)
     location = gate.session.backend.location or location  # the wait can outlast a switchover
-    # psycopg returns bytes if the client's encoding is SQL_ASCII.
-    return LockedFence(row, arguments if os.fsdecode(row[-1]) == location.database else None)
+    *_, database = row  # psycopg returns bytes if the client's encoding is SQL_ASCII
+    return LockedFence(row, arguments if os.fsdecode(database) == location.database else None)
 
 
 def _describe_lease(gate: WriteGate) -> Parameters:

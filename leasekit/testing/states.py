@@ -10,10 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import SIDECAR_SUFFIXES, connect
+from leasekit.backends.sqlite import SIDECAR_SUFFIXES, connect, is_database
 from leasekit.output.listing import is_staging_name
 
-SQLITE_HEADER: Final = b"SQLite format 3\0"
 # The tables of SQLite and of this project differ after a takeover, even for a correct handler.
 LIST_TABLES: Final = """
 SELECT name FROM sqlite_master WHERE type = 'table'
@@ -34,7 +33,7 @@ def read_write_times() -> dict[str, int]:
 def read_databases() -> dict[tuple[str, str], list[str]]:
     """Return the rows of each table of the databases that `read_files` leaves out, as text."""
     tables = {}
-    for file in filter(_is_database, _list_published()):
+    for file in filter(is_database, _list_published()):
         with suppress(sqlite3.Error), connect(os.path.abspath(file)) as connection:
             connection.text_factory = _decode
             for (table,) in connection.execute(LIST_TABLES).fetchall():
@@ -55,13 +54,8 @@ def _list_published() -> set[str]:
 
 def _list_files() -> list[str]:
     names = _list_published()
-    databases = filter(_is_database, names)
+    databases = filter(is_database, names)
     return sorted(names - {name + end for name in databases for end in ("", *SIDECAR_SUFFIXES)})
-
-
-def _is_database(name: str) -> bool:
-    with open(name, "rb") as file:
-        return file.read(len(SQLITE_HEADER)) == SQLITE_HEADER
 
 
 def _decode(data: bytes) -> str | bytes:

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files
+from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files, is_database
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
@@ -20,7 +20,6 @@ from leasekit.errors import Taken
 from leasekit.holds.hold import hold
 from leases import LeaseLost
 
-SQLITE_HEADER: Final = b"SQLite format 3\0"
 DESCRIPTION: Final = """\
 Copy a SQLite database to FILE. Workers can keep running. Both the database and
 the copy are checked for damage before FILE is replaced atomically.
@@ -92,12 +91,9 @@ def _check_target(file: str, database: str) -> None:
         if os.path.lexists(real_path + suffix):
             message = f"refusing to overwrite {file!r}: it has a {suffix} file and may be in use"
             raise CommandError(ExitStatus.FAILED, message)
-    if os.path.isfile(real_path) and os.path.getsize(real_path):
-        with open(real_path, "rb") as target:
-            if target.read(len(SQLITE_HEADER)) != SQLITE_HEADER:
-                raise CommandError(
-                    ExitStatus.FAILED, f"refusing to overwrite {file!r}: not a SQLite database"
-                )
+    if os.path.isfile(real_path) and os.path.getsize(real_path) and not is_database(real_path):
+        message = f"refusing to overwrite {file!r}: not a SQLite database"
+        raise CommandError(ExitStatus.FAILED, message)
 
 
 def _copy(database: str, file: Path) -> None:

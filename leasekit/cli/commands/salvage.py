@@ -222,7 +222,7 @@ def _readable_rows(
                 if not is_corruption(error):
                     raise
                 continue
-            yield from (row[1:] for row in rows)
+            yield from (tuple(values) for _key, *values in rows)
 
 
 def _rowid_column(source: sqlite3.Connection, table: str) -> str | None:
