@@ -13,7 +13,7 @@ from unittest import mock
 from leasekit import LeaseLost, add, cancel, edit, hold, work
 from leasekit.lease.client import LeaseClient
 from leasekit.output.publish import StagedFile
-from tests.support.commands import LEASES
+from tests.support.commands import LEASES, ROOT
 from tests.support.holds import HoldTestCase, clock_ahead, write_output
 from tests.support.releases import LATEST_RELEASE, extract_release
 from tests.support.slow import slow
@@ -131,7 +131,10 @@ class StaleHolderTest(RecreatedStagingTestCase):
         script = 'echo; read go; mkdir -p "$(dirname "$LEASE_OUTPUT")"; echo A > "$LEASE_OUTPUT"'
         command = [*LEASES, "run", "a", "--ttl", "600", "--output", self.file, "sh", "-c", script]
         for db in self.db, self.other_db:
-            with self.subTest(db.name), Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE) as run:
+            with (
+                self.subTest(db.name),
+                Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, cwd=ROOT) as run,
+            ):
                 run.stdout.readline()
                 self.publish_successor(db=db)
                 run.communicate(b"\n")
