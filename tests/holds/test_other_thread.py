@@ -71,4 +71,5 @@ class OtherThreadTest(HoldTestCase):
             raise KeyError
         with hold("job", output=self.file) as held:
             write_output(held, "next")
+        self.thread.submit(str).result()  # without the GIL, only it can free its own statements
         self.assertEqual([path.name for path in self.folder.glob("*-wal")], [])
