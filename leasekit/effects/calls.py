@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
+from leasekit.concurrency.context import new_variable
 from leasekit.events.logger import warn_once
 
 if TYPE_CHECKING:  # slow to import
@@ -50,9 +51,9 @@ ADMITTED: Final[dict[Phase, set[Action]]] = {
 EndCheck = Callable[[], Exception | None]
 
 # The calls inside whose functions the current code runs, outermost first.
-enclosing_calls: Final[ContextVar[tuple[ActiveCall, ...]]] = ContextVar("enclosing", default=())
+enclosing_calls: Final[ContextVar[tuple[ActiveCall, ...]]] = new_variable("enclosing", ())
 # False on a thread that did not inherit its context, so that `enclosing_calls` says nothing.
-has_work_context: Final = ContextVar("has_work_context", default=False)
+has_work_context: Final = new_variable("has_work_context", default=False)
 ticks: Final = itertools.count(1)  # orders events across threads
 
 

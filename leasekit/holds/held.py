@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
+from leasekit.concurrency.context import new_variable
 from leasekit.effects.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import
@@ -225,7 +226,7 @@ class Held(_HeldFields):
 
 
 # The jobs and the holds with `once` inside which the current code runs, outermost first.
-enclosing_work: Final[ContextVar[tuple[Held, ...]]] = ContextVar("enclosing_work", default=())
+enclosing_work: Final[ContextVar[tuple[Held, ...]]] = new_variable("enclosing_work", ())
 
 
 def enter_work(held: Held) -> None:

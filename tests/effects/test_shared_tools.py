@@ -5,6 +5,7 @@ import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 from functools import partial
 from unittest.mock import patch
 
@@ -56,6 +57,16 @@ class SharedToolTest(EffectTestCase):
             with self.assertLogs("leasekit", "ERROR"):
                 self.assertRaisesRegex(RuntimeError, "outside a job", call)
         self.assertEqual(self.calls, [])
+
+    def test_thread_of_a_pool_does_not_stay_in_the_work_that_started_it(self):
+        def find_name():
+            return current().name
+
+        with ThreadPoolExecutor(1) as pool, hold("first", once=True):
+            self.assertEqual(pool.submit(copy_context().run, find_name).result(), "first")
+            with hold("second", once=True):
+                self.assertEqual(pool.submit(copy_context().run, find_name).result(), "second")
+                self.assertRaisesRegex(RuntimeError, "outside a job", pool.submit(find_name).result)
 
     def test_only_a_hold_with_once_hides_the_job(self):
         def handler(held):
