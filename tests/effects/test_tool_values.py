@@ -287,14 +287,23 @@ class ArgumentTest(ValueTestCase):
         async def upload(charge):
             pass
 
+        def is_freed(function, end):
+            charge = Charge(1)
+            reference = weakref.ref(charge)
+            coroutine = function(charge)
+            del charge
+            end(coroutine)
+            gc.collect()
+            return reference() is None
+
+        def close(coroutine):
+            coroutine.close()
+
         with self.hold() as held:
-            for end in asyncio.run, lambda coroutine: coroutine.close():
-                charge = Charge(1)
-                reference = weakref.ref(charge)
-                end(held.tool(once_per=[])(upload)(charge))
-                del charge
-                gc.collect()
-                self.assertIsNone(reference())
+            tool = held.tool(once_per=[])(upload)
+            self.assertTrue(is_freed(tool, asyncio.run))
+            # In Python 3.12.1 and 3.13.0, no coroutine that is closed before it starts does so.
+            self.assertEqual(is_freed(tool, close), is_freed(upload, close))
 
 
 class ReleaseTest(EffectTestCase):
