@@ -1,5 +1,6 @@
 """A write on SQLite must not join the transaction of an interrupted call, which never commits."""
 
+import gc
 import itertools
 import sqlite3
 from contextlib import closing, suppress
@@ -16,6 +17,7 @@ class InterruptTest(HandleTestCase):
     def test_job_that_is_added_while_handling_the_interrupt_is_stored_or_refused(self):
         names = map(str, itertools.count())
         add("first", db=self.handle)
+        self.addCleanup(gc.collect)  # closes the abandoned connections, as Windows requires
         added = set()
         for _ in interrupt_each_step(lambda: add(next(names), next(names), db=self.handle)):
             with suppress(RuntimeError):
