@@ -40,10 +40,7 @@ apt_install() {
 # The tests import few of the installed modules, so compiling them all would waste time.
 pip_install() { "$bin/python" -m pip install --no-compile --quiet --disable-pip-version-check "$@"; }
 
-install_group() {
-    pip_install 'pip>=25.1'
-    pip_install --group "$1"
-}
+install_group() { pip_install --group "$1"; }
 
 create_venv() { python3 -m venv "$1" || { apt_install python3-venv; python3 -m venv "$1"; }; }
 
@@ -51,6 +48,7 @@ create_venv() { python3 -m venv "$1" || { apt_install python3-venv; python3 -m v
 install_dev() {
     [ ! -x "$bin/pip" ] || return 0
     create_venv "$work/venv"
+    pip_install 'pip>=25.1' # for --group
     install_group dev
 }
 

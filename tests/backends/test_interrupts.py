@@ -30,7 +30,10 @@ class InterruptTest(HandleTestCase):
         add("job")
         with closing(locate().session(TIMEOUT_SECONDS)) as session:
             store = JobStore(session)
+            committed = []
             for number, _ in enumerate(interrupt_each_step(lambda: store.find("job")), 1):
                 with suppress(sqlite3.OperationalError):
                     store.update("job", lambda job, now, n=number: job._replace(attempts=n))
                     self.assertEqual(self.jobs("attempts"), [(number,)])
+                    committed.append(number)
+        self.assertTrue(committed)
