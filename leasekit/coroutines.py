@@ -23,13 +23,13 @@ import asyncio
 import os
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from datetime import timedelta
 from functools import cache, partial, wraps
 from inspect import getdoc, iscoroutinefunction
 from itertools import count
 from types import TracebackType
-from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
 from leasekit.backends.base import Session
 from leasekit.backends.handle import Database, DatabaseArgument
@@ -37,11 +37,11 @@ from leasekit.backends.pool import PooledBackend
 from leasekit.backends.retry import RetryPolicy
 from leasekit.backends.urls import locate_pooled
 from leasekit.concurrency.tasks import wait_despite_cancellation
-from leasekit.effects.calls import has_work_context
 from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
 from leasekit.holds.held import Held, enter_work, leave_work
+from leasekit.holds.hold import HoldContextManager
 from leasekit.holds.hold import hold as blocking_hold
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue import api
@@ -77,37 +77,19 @@ async def _run_in(thread: ThreadPoolExecutor, call: Callable[[], _Result]) -> _R
     return await wait_despite_cancellation(asyncio.get_running_loop().run_in_executor(thread, call))
 
 
-class _BlockingHold(Protocol[_Held]):
-    """The context manager that the synchronous `hold` or `edit` returns."""
-
-    wait: float
-
-    def enter(self, wait_seconds: float) -> _Held: ...
-
-    def check_caller(self) -> None: ...
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None: ...
-
-
 class _AsyncHold(Generic[_Held]):
     """Enters and leaves a synchronous hold in a thread.
 
     Between tries it sleeps on the event loop, which can be cancelled and frees the shared thread.
     """
 
-    def __init__(self, create: Callable[[], _BlockingHold[_Held]]) -> None:
-        self._create = create
-        self._entered: _BlockingHold[_Held] | None = None
+    def __init__(self, create: Callable[[], AbstractContextManager[_Held]]) -> None:
+        self._create = cast("Callable[[], HoldContextManager]", create)
+        self._entered: HoldContextManager | None = None
         self._gate: WriteGate | None = None
         self._in_use = False
 
     async def __aenter__(self) -> _Held:
-        has_work_context.set(True)
         thread = _shared_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
         manager = await _run_in(thread, self._create)  # validation accesses the file system
         retry, try_enter = RetryPolicy(manager.wait), partial(self._try_enter, thread, manager)
@@ -121,11 +103,11 @@ class _AsyncHold(Generic[_Held]):
                     raise
             await asyncio.sleep(retry.next_delay())
 
-    async def _try_enter(self, thread: ThreadPoolExecutor, manager: _BlockingHold[_Held]) -> _Held:
+    async def _try_enter(self, thread: ThreadPoolExecutor, manager: HoldContextManager) -> _Held:
         def enter() -> _Held:
             held = manager.enter(wait_seconds=0)
             self._entered, self._gate = manager, held._gate
-            return held
+            return cast(_Held, held)
 
         if self._in_use:
             raise RuntimeError("this context manager is already in use; create a new one")
@@ -162,7 +144,7 @@ class _AsyncHold(Generic[_Held]):
 
 
 def _make_async(
-    function: Callable[_Parameters, _BlockingHold[_Held]],
+    function: Callable[_Parameters, AbstractContextManager[_Held]],
 ) -> Callable[_Parameters, _AsyncHold[_Held]]:
     """Adapt `hold` or `edit` for `async with`."""
 

@@ -87,7 +87,7 @@ class BulkChange(NamedTuple):
     values: Sequence[str | None] = ()  # one for each name; without them, `{each_value}` is NULL
     numbers: Sequence[int] = ()  # likewise for `{each_number}`; the backend supplies them
 
-    def to_single_query(self) -> Query:
+    def to_single_query(self) -> tuple[str, dict[str, str | int | None]]:
         """Return the only statement, with the parameters for the only name."""
         (template,), (name,), (value,) = self.statements, self.names, self.values or [None]
         return template, {**self.parameters, "name": name, "value": value}

@@ -236,8 +236,9 @@ class SQLiteSession:
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
-        if self.leases.authorizer.in_block:  # an interrupt left it open, so it will never commit
-            raise sqlite3.OperationalError(f"database is locked (database: {self.backend.address})")
+        if self.leases.authorizer.in_block:  # so it will never commit
+            cause = "database is locked by a transaction that an interrupt has left open"
+            raise sqlite3.OperationalError(f"{cause} (database: {self.backend.address})")
         with self.leases.together() as connection:
             yield SQLiteTransaction(self.leases, connection, queries)
 
@@ -268,7 +269,7 @@ class SQLiteSession:
     def _insert_one(self, change: BulkChange) -> bool:
         """Add one job without a block, which costs more than the insert. Skip an existing one."""
         template, parameters = change.to_single_query()
-        parameters = {**parameters, "now": clock()}
+        parameters["now"] = clock()
         statement, keys = _with_positions(template)
         return self.leases.execute(statement, *map(parameters.__getitem__, keys))
 

@@ -15,17 +15,21 @@ from leasekit.concurrency.threads import start_with_signals_blocked
 _Result = TypeVar("_Result")
 
 
-async def wait_despite_cancellation(future: asyncio.Future[_Result]) -> _Result:
-    """Return a future's result. A cancellation takes effect only once the future is done."""
-    try:
-        # Not shield(): since Python 3.14 it logs any exception raised after a cancellation.
-        await asyncio.wait([future])
-    except asyncio.CancelledError:
-        while not future.done():
-            with suppress(asyncio.CancelledError):
-                await asyncio.wait([future])
+async def wait_despite_cancellation(
+    future: asyncio.Future[_Result], on_cancel: Callable[[], object] = lambda: None
+) -> _Result:
+    """Return a future's result. A cancellation calls `on_cancel`, and is raised once it is done."""
+    cancellation = None
+    while not future.done():
+        try:
+            # Not shield(): since Python 3.14 it logs any exception raised after a cancellation.
+            await asyncio.wait([future])
+        except asyncio.CancelledError as error:
+            cancellation = cancellation or error
+            on_cancel()
+    if cancellation:
         future.exception()  # asyncio would log an exception that is never retrieved
-        raise
+        raise cancellation
     return future.result()
 
 
@@ -50,18 +54,10 @@ async def run_on_private_loop(operation: Callable[[], Awaitable[_Result]]) -> _R
         else:
             outcome.set_result(result)
 
+    def cancel() -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(task.cancel)
+
     task = copy_context().run(loop.create_task, call())
     start_with_signals_blocked(threading.Thread(target=run, name="leasekit-loop", daemon=True))
-    ended = asyncio.wrap_future(outcome)
-    cancellation = None
-    while not ended.done():
-        try:
-            await asyncio.wait([ended])
-        except asyncio.CancelledError as error:
-            cancellation = error
-            with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(task.cancel)
-    if cancellation:
-        ended.exception()  # asyncio would log an exception that is never retrieved
-        raise cancellation
-    return ended.result()
+    return await wait_despite_cancellation(asyncio.wrap_future(outcome), cancel)

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
 from leasekit.concurrency.context import new_variable
+from leasekit.effects.calls import has_work_context
 from leasekit.effects.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import
@@ -231,6 +232,7 @@ enclosing_work: Final[ContextVar[tuple[Held, ...]]] = new_variable("enclosing_wo
 
 def enter_work(held: Held) -> None:
     """Let the code that follows find its work, unless that cannot have steps."""
+    has_work_context.set(True)
     if held._gate and held._gate.kind != "recurring":
         enclosing_work.set((*enclosing_work.get(), held))
 

@@ -21,7 +21,6 @@ from leasekit.backends.urls import locate
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.durations import check_times, wait_seconds
 from leasekit.effects.backlog import Backlog
-from leasekit.effects.calls import has_work_context
 from leasekit.effects.write_gate import WorkKind, WriteGate
 from leasekit.errors import Cancelled, Changed, Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
@@ -180,7 +179,6 @@ class HoldContextManager:
         self._in_use = threading.Lock()
 
     def __enter__(self) -> Held:
-        has_work_context.set(True)
         held = self.enter(self.wait)
         enter_work(held)
         return held

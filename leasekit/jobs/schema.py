@@ -169,25 +169,20 @@ class Reader(Protocol):
         """Run queries on one snapshot."""
 
 
-def migrate(session: Session) -> None:
-    """Create the queue, or bring it to the current version, in one transaction."""
-    if read_version(session) == VERSION:
-        return
-    # Another process may have done it in the meantime, so look again under the lock.
-    with session.transaction(("{lock_schema}", {}), (LIST_TABLES, {})) as transaction:
-        tables = {name for (name,) in transaction.results[-1]}
-        if EFFECT_TABLE not in tables:
-            transaction.change_schema(_list_statements(tables, is_server=session.backend.is_server))
-            transaction.execute(CREATE_INSTALLATION_ID, {"id": random_id()})
-            return
-    read_version(session)  # that process may belong to a later release
-
-
 def migrate_once(session: Session) -> None:
-    """Like `migrate`, for a caller whose own statements notice a later version."""
-    if session not in _migrated_sessions:
-        migrate(session)
-        _migrated_sessions.add(session)
+    """Create or migrate the queue atomically. The caller's statements notice a later version."""
+    if session in _migrated_sessions:
+        return
+    if read_version(session) != VERSION:
+        # Another process may have done it in the meantime, so look again under the lock.
+        with session.transaction(("{lock_schema}", {}), (LIST_TABLES, {})) as transaction:
+            tables = {name for (name,) in transaction.results[-1]}
+            if EFFECT_TABLE not in tables:
+                is_server = session.backend.is_server
+                transaction.change_schema(_list_statements(tables, is_server=is_server))
+                transaction.execute(CREATE_INSTALLATION_ID, {"id": random_id()})
+        read_version(session)  # that process may belong to a later release
+    _migrated_sessions.add(session)
 
 
 def _list_statements(tables: Collection[str], *, is_server: bool) -> list[str]:

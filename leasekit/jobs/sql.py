@@ -24,7 +24,8 @@ from leasekit.events.sql import INSERT_EVENT, has_name
 from leasekit.jobs.reasons import WORKER_DIED
 from leasekit.jobs.schema import EFFECT_TABLE, UNCOUNTED_OWNER, VERSION
 from leasekit.jobs.transitions import OpenIntent
-from leasekit.lease import grants, statements
+from leasekit.lease import statements
+from leasekit.lease.grants import FROM_NAME, GET_LEASE
 from leasekit.lease.statements import FROM_FORGOTTEN, FROM_OPEN_INTENTS, FROM_RESET, IS_IN_USE
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
@@ -58,11 +59,7 @@ _LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 """
 LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
-_FROM_NAME: Final = """
-FROM (SELECT 1) AS only_row
-LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {name}
-"""
-GET_LEASE_AND_SINK: Final = f"SELECT {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}) {_FROM_NAME}"
+GET_LEASE_AND_SINK: Final = f"SELECT {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}) {FROM_NAME}"
 GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
 """
@@ -314,13 +311,15 @@ FROM lease LEFT JOIN leases_generation ON name = resource WHERE resource IN
 
 HAS_EFFECT_TABLE: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EFFECT_TABLE}'"
 HAS_EFFECTS: Final = "SELECT 1 FROM leases_effect LIMIT 1"
-LOCK_LEASE: Final = grants.GET_LEASE + " {for_update}"
+LOCK_LEASE: Final = GET_LEASE + " {for_update}"
 # In the order in which the queue updates these rows.
 LOCK_NAME: Final = LOCK_JOB, "SELECT 1 FROM sink WHERE resource = {name} {for_update}", LOCK_LEASE
 _EFFECT_COLUMNS: Final = """
 operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
 effect.epoch, call_id, effect.result_error, effect.result
 """
+_STEP_COLUMNS: Final = _EFFECT_COLUMNS.replace("effect.", "")
+_EXCLUDED_STEP: Final = " ".join(f"excluded.{column}" for column in _STEP_COLUMNS.split())
 # One row, even if the name is not a job or the step is new. It omits the job's OpenIntent, which
 # would read every step.
 GET_STEP: Final = f"""
@@ -329,7 +328,7 @@ SELECT job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
     {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}} AND NOT {_HAS_NO_CALL}),
     {_EFFECT_COLUMNS}
-{_FROM_NAME} LEFT JOIN leases_queue AS job ON job.name = {{name}}
+{FROM_NAME} LEFT JOIN leases_queue AS job ON job.name = {{name}}
 LEFT JOIN leases_effect AS effect ON effect.name = {{name}} AND effect.step = {{step}}
 """
 _NEW_STEP: Final = """
@@ -338,11 +337,7 @@ _NEW_STEP: Final = """
 """
 SAVE_EFFECT: Final = f"""
 {{frequent}} INSERT INTO leases_effect VALUES ({{name}}, {{step}}, {_NEW_STEP})
-ON CONFLICT (name, step) DO UPDATE SET operation_id = excluded.operation_id,
-state = excluded.state, attempt = excluded.attempt, was_resolved = excluded.was_resolved,
-first_open_attempt = excluded.first_open_attempt, may_repeat = excluded.may_repeat,
-was_reported = excluded.was_reported, epoch = excluded.epoch, call_id = excluded.call_id,
-result_error = excluded.result_error, result = excluded.result
+ON CONFLICT (name, step) DO UPDATE SET ({_STEP_COLUMNS}) = ({_EXCLUDED_STEP})
 """
 # Until a step is done, `result_error` says how its latest call failed. A tool's `call_id` is
 # followed by its binding.
@@ -382,10 +377,6 @@ _IS_AS_EXPECTED: Final = f"""(SELECT CASE
     ) IS NOT TRUE THEN FALSE
     ELSE {_IS_SUPPORTED}
 END)"""
-_STEP_COLUMNS: Final = """
-operation_id, state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved, epoch,
-call_id, result_error, result
-"""
 _OLD_STEP: Final = _NEW_STEP.replace("{", "{old_")
 _RECORD_EVENT: Final = f"""
 {INSERT_EVENT} SELECT {{clock}}, {{name}}, {{fence}}, {{owner}}, {{kind}}, {{detail}}

@@ -12,6 +12,7 @@ from typing import Any, Final, Literal, NamedTuple
 from leasekit.backends.base import Parameters
 from leasekit.jobs.operations import OperationScope
 from leasekit.sql.adapters.base import Adapter
+from leasekit.sql.statements import create_on_postgres
 
 DDL: Final = """\
 CREATE TABLE IF NOT EXISTS leases_turn (
@@ -27,18 +28,7 @@ CREATE TABLE IF NOT EXISTS leases_turn (
     has_started INTEGER NOT NULL,
     answers TEXT NOT NULL
 )"""
-# See `leasekit.sql.statements` for why PostgreSQL needs more.
-CREATE: Final = {
-    "sqlite": DDL,
-    "postgresql": f"""
-DO $$ BEGIN
-    IF to_regclass('leases_turn') IS NULL THEN
-        PERFORM pg_advisory_xact_lock(7809632219779426);
-        {DDL};
-    END IF;
-END $$
-""",
-}
+CREATE: Final = {"sqlite": DDL, "postgresql": create_on_postgres(leases_turn=DDL)}
 GET: Final = """
 SELECT installation, name, generation, epoch, began_at, checkpoint_id, state, steps, has_started,
     answers

@@ -23,11 +23,13 @@ if TYPE_CHECKING:  # needs a driver
     from leasekit.backends.postgres.session import PostgresSession
 
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
-GET_LEASE_AND_FENCE: Final = """
-SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), result,
-    coalesce(fence, 0)
+FROM_NAME: Final = """
 FROM (SELECT 1) AS only_row
 LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {name}
+"""
+GET_LEASE_AND_FENCE: Final = f"""
+SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), result,
+    coalesce(fence, 0) {FROM_NAME}
 """
 
 

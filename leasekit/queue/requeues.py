@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from leasekit.backends.base import Backend
 from leasekit.backends.retry import retry_briefly
-from leasekit.events.sql import EVENT_TABLE, LIST_TABLES
+from leasekit.events.reader import has_history
 from leasekit.jobs import schema, sql
 
 
@@ -20,8 +20,7 @@ def find_requeued(backend: Backend, queue: str | None) -> Iterator[str]:
     """
 
     def read() -> Iterator[str]:
-        tables = [name for name, _ in backend.read((LIST_TABLES, {})).results[0]]
-        if EVENT_TABLE not in tables or schema.read_version(backend) != schema.VERSION:
+        if not has_history(backend) or schema.read_version(backend) != schema.VERSION:
             return iter(())
         _, (rows,) = backend.scan((sql.LIST_REQUEUED, {"queue": queue}))
         return (name for (name,) in rows)

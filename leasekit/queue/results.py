@@ -61,7 +61,6 @@ class ResultPoller:
         self._name = name
         self._retry = RetryPolicy(wait_seconds(wait))
         self._busy_retry = RetryPolicy(BUSY_TIMEOUT_SECONDS)
-        self._started = time.monotonic()
         self._expects_queue = self.backend.is_pooled
 
     def poll(self) -> float | None:
@@ -78,7 +77,7 @@ class ResultPoller:
                 return self._busy_retry.next_delay()
             if not self._retry.should_retry(error):
                 raise
-        waited = time.monotonic() - self._started
+        waited = self._retry.seconds_waited()
         interval = min(max(MIN_POLL_SECONDS, waited * POLL_FRACTION), POLL_SECONDS)
         return min(interval, self._retry.next_delay())
 

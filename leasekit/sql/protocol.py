@@ -20,7 +20,6 @@ from typing import Final, TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.sqlite import connect
-from leasekit.concurrency.context import new_variable
 from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import Superseded
 from leasekit.holds.held import Held, gate_of
@@ -36,7 +35,7 @@ from leases import LeaseLost, check_name
 MAX_REMEMBERED: Final = 8
 # The latest transactions that the current thread or task has fenced. LangGraph copies the context
 # of the code that runs a graph into the threads and tasks that write its checkpoints.
-_fenced_here: Final[ContextVar[tuple[FencedTransaction, ...]]] = new_variable("fenced", ())
+_fenced_here: Final[ContextVar[tuple[FencedTransaction, ...]]] = ContextVar("fenced", default=())
 
 _Result = TypeVar("_Result")
 

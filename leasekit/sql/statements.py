@@ -8,6 +8,8 @@ from typing import Final
 
 from leasekit.replication import HAS_STANDBYS, REQUIRE_DURABLE_COMMIT
 
+CREATE_LOCK: Final = 7809632219779426  # every release must use the same key
+
 DDL: Final = (
     """\
 CREATE TABLE IF NOT EXISTS leases_fence (
@@ -50,22 +52,23 @@ TABLES: Final = (
 Exclude them from any tool that drops the tables it does not know, such as Alembic's autogenerate.
 """
 
-# On PostgreSQL, concurrent CREATE ... IF NOT EXISTS statements can fail. A single statement keeps
-# its lock even in autocommit mode. The key differs from the one that the lease tables use.
-# Looking first lets a role without the CREATE privilege call `create_tables` on existing tables.
-# IF NOT EXISTS looks only in the first schema, where a new table would hide one in a later schema.
-_CREATE_ON_POSTGRES: Final = f"""
-DO $$ BEGIN
-    IF to_regclass('leases_fence') IS NULL OR to_regclass('leases_operation') IS NULL THEN
-        PERFORM pg_advisory_xact_lock(7809632219779426);
-        IF to_regclass('leases_fence') IS NULL THEN {DDL[0]}; END IF;
-        IF to_regclass('leases_operation') IS NULL THEN {DDL[1]}; END IF;
-    END IF;
-END $$
-"""
+
+def create_on_postgres(**ddl_by_table: str) -> str:
+    """Return one statement that creates the missing tables, and keeps its lock in autocommit mode.
+
+    Concurrent CREATE ... IF NOT EXISTS statements can fail, so it takes a lock, whose key differs
+    from that of the lease tables. Looking first lets a role without the CREATE privilege run it.
+    IF NOT EXISTS looks only in the first schema, where a new table would hide one in a later one.
+    """
+    missing = {f"to_regclass('{table}') IS NULL": ddl for table, ddl in ddl_by_table.items()}
+    lock = f"IF {' OR '.join(missing)} THEN PERFORM pg_advisory_xact_lock({CREATE_LOCK}); END IF;"
+    creations = (f"IF {condition} THEN {ddl}; END IF;" for condition, ddl in missing.items())
+    return "\n".join(["DO $$ BEGIN", lock, *creations, "END $$"])
+
+
 CREATE_TABLES: Final[Mapping[str, tuple[str, ...]]] = {
     "sqlite": DDL,
-    "postgresql": (_CREATE_ON_POSTGRES,),
+    "postgresql": (create_on_postgres(leases_fence=DDL[0], leases_operation=DDL[1]),),
 }
 
 # ---- `fence` and `record_once`

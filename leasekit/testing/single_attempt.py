@@ -14,7 +14,6 @@ from typing import Any, Final, NamedTuple
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import RetryPolicy
-from leasekit.events.logger import get_logger
 from leasekit.events.model import NewEvent
 from leasekit.holds.held import Held
 from leasekit.jobs import sql
@@ -27,6 +26,7 @@ from leasekit.worker.async_executor import AsyncExecutor
 from leasekit.worker.dispatch import combine, combine_async
 from leasekit.worker.inline_executor import InlineExecutor
 from leasekit.worker.loop import Worker
+from leasekit.worker.reporting import LogReporter
 from leasekit.worker.settings import WorkerSettings, check_settings
 from leases import LARGEST, Lease
 
@@ -84,7 +84,7 @@ def run_attempt(
     return AttemptResult(worker.has_claimed, errors.first)
 
 
-class _ErrorCollector:
+class _ErrorCollector(LogReporter):
     """A `Reporter` that logs no event, and keeps the first reason why the attempt failed."""
 
     def __init__(self) -> None:
@@ -104,9 +104,6 @@ class _ErrorCollector:
             # The message would promise a retry, and count the unlimited attempts.
             failure = RuntimeError(f"{event.name!r} did not succeed: {event.detail}")
             self.first = error or (failure if message else None)
-
-    def warning(self, message: str) -> None:
-        get_logger().warning("%s", message)
 
 
 class _SingleAttemptWorker(Worker):

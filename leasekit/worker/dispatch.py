@@ -14,7 +14,6 @@ from typing import TypeVar
 
 from leasekit.callables import check_function
 from leasekit.concurrency.synchronous import run_synchronously
-from leasekit.effects.calls import has_work_context
 from leasekit.holds.held import Held, enter_work, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
@@ -78,7 +77,6 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
             stack.close()
 
     def run(held: Held) -> object:
-        has_work_context.set(True)
         enter_work(held)  # each handler has its own context
         connections.prepare()
         try:
@@ -105,7 +103,6 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
         return value
 
     async def run(held: Held) -> object:
-        has_work_context.set(True)
         enter_work(held)
         await connections.prepare()
         if around is None:

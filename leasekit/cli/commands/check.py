@@ -10,12 +10,11 @@ from typing import Final
 
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.shell import format_command, quote
-from leasekit.cli.exits import usage_errors
+from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import Problem, check_database
 from leasekit.text import escape_unprintable
 
-EXIT_DAMAGED: Final = 1
 EPILOG: Final = """\
 exit status:
     0  no damage found
@@ -74,7 +73,7 @@ def check(argv: Sequence[str]) -> int:
                 each: format_command(each, db=options.db) for each in ("reconcile", "check")
             }
             print(RECONCILE_STEPS.format_map(commands))
-        return EXIT_DAMAGED
+        return ExitStatus.CHECK_FAILED
     if not options.quiet:
         print("ok: no damage found")
     return 0
