@@ -1,4 +1,4 @@
-"""Test that payloads, results and concurrent commands behave the same on PostgreSQL as on SQLite.
+"""Test that the `leases` command behaves the same on PostgreSQL as on SQLite.
 
 python3 -m unittest tests.integration.postgres.test_commands
 """
@@ -10,15 +10,17 @@ from contextlib import AbstractContextManager, contextmanager
 
 import psycopg
 
+from leasekit.backends.urls import DB_VARIABLE
 from tests.cli import (
     test_details,
+    test_effect_command,
     test_payloads,
     test_repair_commands,
     test_stdout,
     test_work_concurrency,
 )
 from tests.cli.workers import EXIT_ON_SIGTERM, WorkerTestCase
-from tests.integration.support.backend import PostgresMixin
+from tests.integration.support.backend import SECRET, PostgresMixin
 
 
 class PostgresWorkerTestCase(PostgresMixin, WorkerTestCase):
@@ -42,6 +44,17 @@ class StatusTest(PostgresMixin, test_payloads.StatusTest):
 
 
 class DetailsTest(PostgresMixin, test_details.DetailsTest):
+    pass
+
+
+class EffectCommandTest(PostgresMixin, test_effect_command.EffectCommandTest):
+    def test_password_reaches_the_command(self):
+        url = f"{self.url}&password={SECRET}"
+        self.environment[DB_VARIABLE] = url
+        self.assertEqual(self.run_once('echo "$LEASE_STORE"'), (0, f"{url}\n", ""))
+
+
+class UnknownJobTest(PostgresMixin, test_effect_command.UnknownJobTest):
     pass
 
 

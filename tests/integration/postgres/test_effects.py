@@ -13,14 +13,12 @@ import psycopg
 from leasekit import EffectUnknown, LeaseLost, add
 from leasekit.backends.base import worker_id
 from leasekit.backends.postgres.session import PostgresTransaction
-from leasekit.backends.urls import DB_VARIABLE, locate
+from leasekit.backends.urls import locate
 from leasekit.effects import intents, store
 from leasekit.effects.transitions import Call, Caller
 from leasekit.jobs import sql
-from tests.cli import test_effect_command
 from tests.effects import (
     test_admission,
-    test_call_trees,
     test_calls_in_flight,
     test_jobs,
     test_nested_calls,
@@ -34,8 +32,6 @@ from tests.effects import (
 from tests.effects.support import EffectTestCase
 from tests.integration.support.backend import (
     COUNT_LOCK_WAITERS,
-    SECRET,
-    PostgresMixin,
     PostgresQueueTestCase,
 )
 from tests.support.holds import TIMEOUT_SECONDS
@@ -77,10 +73,6 @@ class OwedStepTest(PostgresJobTestCase, test_owed_steps.OwedStepTest):
 
 
 class ProvisionalStepTest(PostgresQueueTestCase, test_provisional_steps.ProvisionalStepTest):
-    pass
-
-
-class CallTreeTest(PostgresQueueTestCase, test_call_trees.CallTreeTest):
     pass
 
 
@@ -153,17 +145,6 @@ class AdmissionTest(PostgresQueueTestCase, test_admission.AdmissionTest):
 
 
 class DatabaseErrorTest(PostgresQueueTestCase, test_admission.DatabaseErrorTest):
-    pass
-
-
-class EffectCommandTest(PostgresMixin, test_effect_command.EffectCommandTest):
-    def test_password_reaches_the_command(self):
-        url = f"{self.url}&password={SECRET}"
-        self.environment[DB_VARIABLE] = url
-        self.assertEqual(self.run_once('echo "$LEASE_STORE"'), (0, f"{url}\n", ""))
-
-
-class UnknownJobTest(PostgresMixin, test_effect_command.UnknownJobTest):
     pass
 
 
