@@ -16,6 +16,7 @@ STOP_SIGNALS: Final = "SIGTSTP", "SIGTTIN", "SIGTTOU"
 
 deferred_signals: Final = set[int]()  # always empty outside the `leases` command
 _suspension_lock: Final = threading.Lock()
+_turnstile: Final = threading.Lock()  # the main thread holds it while it waits for that lock
 
 
 @contextmanager
@@ -42,7 +43,7 @@ def allow_suspension() -> Iterator[None]:
     if not deferred_signals:
         yield
         return
-    with _suspension_lock:
+    with _turnstile, _suspension_lock:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, deferred_signals)
         try:
             yield
@@ -53,6 +54,9 @@ def allow_suspension() -> Iterator[None]:
 @contextmanager
 def prevent_suspension() -> Iterator[None]:
     """Keep the process from being suspended while a background thread runs the block."""
+    if deferred_signals:
+        with _turnstile:  # locks are not fair, so calls in a row could starve the main thread
+            pass
     with _suspension_lock if deferred_signals else nullcontext():
         yield
 
