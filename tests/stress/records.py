@@ -6,6 +6,7 @@ not be stored.
 """
 
 import json
+import os
 from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
@@ -47,16 +48,29 @@ class Log:
 
 
 class LogFollower:
-    """Reads the logs of a directory while they are being written."""
+    """Reads the logs of a directory, or those whose names have one of `prefixes`, as they grow."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, prefixes=("",)):
         self._directory = Path(directory)
+        self._prefixes = prefixes
         self._offsets = Counter()
         self._line_counts = Counter()
 
     def read_new(self):
         """Yield the records since the last call, except a last line that is still incomplete."""
-        for path in sorted(self._directory.glob("*.jsonl")):
+        for path, line in self._new_lines():
+            yield Record(*json.loads(line), source=f"{path.name}:{self._line_counts[path]}")
+
+    def skip_existing(self):
+        """Pass over the records that have been written so far, without decoding them."""
+        for _ in self._new_lines():
+            pass
+
+    def _new_lines(self):
+        for name in sorted(os.listdir(self._directory)):
+            if not (name.startswith(self._prefixes) and name.endswith(".jsonl")):
+                continue
+            path = self._directory / name
             if path.stat().st_size == self._offsets[path]:
                 continue
             with path.open("rb") as file:
@@ -65,7 +79,7 @@ class LogFollower:
             for line in complete_lines:
                 self._offsets[path] += len(line) + 1
                 self._line_counts[path] += 1
-                yield Record(*json.loads(line), source=f"{path.name}:{self._line_counts[path]}")
+                yield path, line
 
 
 def read_records(directory):

@@ -36,7 +36,14 @@ from typing import ClassVar
 import leasekit
 from leasekit import coroutines
 from leasekit.backends.retry import is_transient
-from tests.stress.config import FILE_QUEUE, QUEUES, SERVICE_ATTEMPTS, SERVICE_TTL_SECONDS, SLOTS
+from tests.stress.config import (
+    CONSUMER_ROLES,
+    FILE_QUEUE,
+    QUEUES,
+    SERVICE_ATTEMPTS,
+    SERVICE_TTL_SECONDS,
+    SLOTS,
+)
 from tests.stress.records import BUSY, EVENT, ROLLED_BACK, WRITE, Log, LogFollower, facts_of
 from tests.stress.workloads import Workload, is_busy
 from tests.support.attempts import report_pauses
@@ -103,7 +110,9 @@ class ClientWorkload(Workload):
 
     def __init__(self, config, log, should_stop):
         super().__init__(config, log, should_stop)
-        self._follower = LogFollower(config.directory)
+        # A client lives for seconds. Late in a round, decoding all the logs would take longer.
+        self._follower = LogFollower(config.directory, CONSUMER_ROLES)
+        self._follower.skip_existing()
 
     def newly_started_jobs(self):
         return [name for name, *_ in facts_of(self._follower.read_new(), "attempt")]
@@ -191,6 +200,17 @@ class WebWorkload(ProducerWorkload):
         super().__init__(config, log, should_stop)
         self._db = self._handles.setdefault(config.address, leasekit.connect(config.address))
         self._added = []
+        self._started = []
+
+    def newly_started_jobs(self):
+        started = super().newly_started_jobs()
+        self._started += started
+        return started
+
+    def on_full_backlog(self, queue):
+        # The thread's own jobs can wait in the queue for longer than its process lives.
+        if self._started:
+            self._read_result(self.random.choice(self._started[-2 * SLOTS :]))
 
     def add(self, queue):
         jobs, options = self.request(queue, shares_payload=False)
@@ -200,9 +220,12 @@ class WebWorkload(ProducerWorkload):
         self._added += names
         # A JobNotFound would mean that one connection does not see what another has committed.
         for name in self._added[-2 * SLOTS :]:
-            with self.allow_outage("result"), suppress(*NO_RESULT_ERRORS):
-                self.log.record("result", EVENT, ("seen", name, leasekit.result(name, db=self._db)))
+            self._read_result(name)
         return names
+
+    def _read_result(self, name):
+        with self.allow_outage("result"), suppress(*NO_RESULT_ERRORS):
+            self.log.record("result", EVENT, ("seen", name, leasekit.result(name, db=self._db)))
 
 
 class ShopWorkload(ProducerWorkload):

@@ -221,12 +221,17 @@ class ServiceRound(StressRound):
         """Run one consumer after another. Each may be paused, and is then killed or terminated."""
         for ending in endings:
             worker = self._start_consumer(role, queue, GRACE_BY_ENDING[ending])
-            while self._event(TAKEOVER, role) in self._missing or self._wants_extra_pause():
+            # The roles take turns for the required takeover, which needs a rival that is running.
+            while waiting := self._roles_without_takeover():
+                if role == waiting[0]:
+                    yield from self._with_stalled_attempt(worker, self._pause)
+                yield
+            while self._random.random() < PAUSE_PROBABILITY:
                 yield from self._with_stalled_attempt(worker, self._pause)
             yield from self._with_stalled_attempt(worker, self._end, ending)
 
-    def _wants_extra_pause(self):
-        return self._random.random() < PAUSE_PROBABILITY
+    def _roles_without_takeover(self):
+        return [role for role in CONSUMER_ROLES if self._event(TAKEOVER, role) in self._missing]
 
     def _with_stalled_attempt(self, worker, fault, *arguments):
         """Stall one attempt, and run a fault's script while the other slots keep working."""
