@@ -101,12 +101,9 @@ def _run(argv: Sequence[str]) -> int:
 
 def _dispatch(argv: Sequence[str]) -> int:
     subcommand = argv[0] if argv else ""
-    if not subcommand:
+    if subcommand in ("", "-h", "--help"):
         print(USAGE)
-        return ExitStatus.USAGE
-    if subcommand in ("-h", "--help"):
-        print(USAGE)
-        return 0
+        return 0 if subcommand else ExitStatus.USAGE
     if subcommand == "--version":
         print(f"leases {__version__}")
         return 0

@@ -49,7 +49,7 @@ from leasekit.queue.results import ResultPoller
 from leasekit.worker.async_executor import AsyncExecutor
 from leasekit.worker.dispatch import AsyncHandler, AsyncHook, by_queue, combine_async
 from leasekit.worker.loop import Worker
-from leasekit.worker.reporting import LogReporter
+from leasekit.worker.reporting import Reporter
 from leasekit.worker.settings import check_concurrency, check_settings
 from leasekit.worker.sigterm import handle_sigterm
 
@@ -337,6 +337,6 @@ async def work(
         limit=limit,
         db=db,
     )
-    worker = Worker(settings, LogReporter())
-    with handle_sigterm(worker, settings, by_default=settings.forever or concurrency is not None):
+    worker = Worker(settings, Reporter())
+    with handle_sigterm(worker, by_default=settings.forever or concurrency is not None):
         return await AsyncExecutor(worker, call).run()

@@ -22,17 +22,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection
-from typing import Final, Protocol, TypeVar
+from typing import Final, TypeVar
 from weakref import WeakSet
 
 from leasekit.backends.base import (
     OLD_QUEUE_TABLE,
     QUEUE_TABLE,
+    Backend,
     Parameters,
-    Query,
     Row,
     Session,
-    Snapshot,
     copy_grants,
 )
 from leasekit.backends.retry import DATABASE_ERRORS
@@ -159,14 +158,8 @@ FROM leases_job
 
 _migrated_sessions: Final[WeakSet[Session]] = WeakSet()
 
+Reader = Backend | Session
 _Result = TypeVar("_Result")
-
-
-class Reader(Protocol):
-    """A `Backend` or a `Session`."""
-
-    def read(self, *queries: Query) -> Snapshot:
-        """Run queries on one snapshot."""
 
 
 def migrate_once(session: Session) -> None:

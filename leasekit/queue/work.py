@@ -13,7 +13,7 @@ from leasekit.worker.executors import ThreadExecutor
 from leasekit.worker.handlers import check_handler
 from leasekit.worker.inline_executor import InlineExecutor
 from leasekit.worker.loop import Worker
-from leasekit.worker.reporting import LogReporter
+from leasekit.worker.reporting import Reporter
 from leasekit.worker.settings import check_settings
 from leasekit.worker.sigterm import handle_sigterm
 
@@ -136,9 +136,9 @@ def work(
         limit=limit,
         db=db,
     )
-    worker = Worker(settings, LogReporter())
+    worker = Worker(settings, Reporter())
     # A program written for 0.11 or earlier uses neither option, and expects SIGTERM to kill it.
-    with handle_sigterm(worker, settings, by_default=settings.forever or concurrency > 1):
+    with handle_sigterm(worker, by_default=settings.forever or concurrency > 1):
         if concurrency > 1:
             return worker.run(ThreadExecutor(call))
         executor = InlineExecutor(worker, call)

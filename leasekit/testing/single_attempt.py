@@ -26,7 +26,7 @@ from leasekit.worker.async_executor import AsyncExecutor
 from leasekit.worker.dispatch import combine, combine_async
 from leasekit.worker.inline_executor import InlineExecutor
 from leasekit.worker.loop import Worker
-from leasekit.worker.reporting import LogReporter
+from leasekit.worker.reporting import Reporter
 from leasekit.worker.settings import WorkerSettings, check_settings
 from leases import LARGEST, Lease
 
@@ -84,7 +84,7 @@ def run_attempt(
     return AttemptResult(worker.has_claimed, errors.first)
 
 
-class _ErrorCollector(LogReporter):
+class _ErrorCollector(Reporter):
     """A `Reporter` that logs no event, and keeps the first reason why the attempt failed."""
 
     def __init__(self) -> None:

@@ -72,18 +72,11 @@ class InlineExecutor(Executor):
         with self._watchdog_lock:  # wait for a check that is in progress
             pass
 
-    def wait(self, timeout_seconds: float) -> None:
-        """Return at once, because the handler has already ended."""
-
     def stop(self) -> None:
         """End the watchdog."""
         self._stopped.set()
         with suppress(RuntimeError):  # it was never started
             self._watchdog.join()
-
-    def is_busy(self) -> bool:
-        """Return False."""
-        return False
 
     def _call(self, held: Held) -> object:
         try:

@@ -65,13 +65,14 @@ _Result = TypeVar("_Result")
 
 
 class Executor(Protocol):
-    """Runs the user's code. When it has ended, the executor calls `Attempt.end`."""
+    """Runs the user's code, and then calls `Attempt.end`. The defaults suit a blocking `submit`."""
 
     def submit(self, attempt: Attempt) -> None:
         """Start the handler of an attempt, and arrange to call `Attempt.time_out` at its limit."""
 
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended, or after the timeout."""
+        return
 
     def detach(self, attempt: Attempt) -> bool:
         """Stop waiting for a stuck handler. Return False if no other could run in its place."""
@@ -82,6 +83,7 @@ class Executor(Protocol):
 
     def is_busy(self) -> bool:
         """Return whether a handler may still be running after `stop`."""
+        return False
 
 
 class _Stopped(BaseException):
@@ -332,7 +334,7 @@ class Worker:
             cleanup.callback(self._published.check)
             cleanup.callback(self.shared_session.close)
             if self.settings.output_pattern:
-                cleanup.callback(self.settings.output_pattern.close)
+                cleanup.callback(self.settings.output_pattern.index.close)
             for attempt in {*self._running, *self._concluded}:
                 cleanup.callback(attempt.close)
             for attempt in self._running:

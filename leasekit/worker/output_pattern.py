@@ -44,10 +44,6 @@ class OutputPattern:
         os.makedirs(os.path.dirname(path), exist_ok=True)
         return path
 
-    def close(self) -> None:
-        """Close the index."""
-        self.index.close()
-
     def _path(self, name: str) -> str:
         return self._pattern.replace(NAME_PLACEHOLDER, _without_leading_dot(name))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final
 
 from leasekit.events.logger import get_logger, log_event
 from leasekit.events.model import NewEvent
@@ -31,28 +31,18 @@ MESSAGES: Final = {
 }
 
 
-class Reporter(Protocol):
-    """Receives a worker's events and messages."""
-
-    def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
-        """Report an event. It has a message unless it is routine."""
-
-    def warning(self, message: str) -> None:
-        """Report an outage or a loss of data."""
-
-
-class LogReporter:
-    """Logs every message as a warning, which Python prints even if logging is not configured."""
+class Reporter:
+    """Logs a worker's messages as warnings, which Python prints even without any configuration."""
 
     def __init__(self) -> None:
         get_logger()  # a handler can use up the descriptors that importing `logging` needs
 
     def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
-        """Log an event, with the traceback of `error`."""
+        """Report an event with the traceback of `error`. It has a message unless it is routine."""
         log_event(event, message, error)
 
     def warning(self, message: str) -> None:
-        """Log a message."""
+        """Report an outage or a loss of data."""
         get_logger().warning("%s", message)
 
 

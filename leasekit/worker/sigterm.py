@@ -17,20 +17,19 @@ from typing import Any, Final
 
 from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.worker.loop import Worker
-from leasekit.worker.settings import WorkerSettings
 from leasekit.worker.wakeup import Wakeup
 
 SIGTERM_STATUS: Final = 128 + signal.SIGTERM
 
 
 @contextmanager
-def handle_sigterm(worker: Worker, settings: WorkerSettings, *, by_default: bool) -> Iterator[None]:
+def handle_sigterm(worker: Worker, *, by_default: bool) -> Iterator[None]:
     """Drain `worker` on SIGTERM, and interrupt it when its grace period ends.
 
     Without a grace period, do so only if `by_default` is true and SIGTERM would kill the process.
     """
     is_main_thread = threading.current_thread() is threading.main_thread()
-    if settings.grace_seconds is None:
+    if worker.settings.grace_seconds is None:
         is_fatal = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL or _handler.is_for_default()
         if not (by_default and is_main_thread and is_fatal):
             yield
@@ -38,7 +37,7 @@ def handle_sigterm(worker: Worker, settings: WorkerSettings, *, by_default: bool
     elif not is_main_thread:
         raise ValueError("grace requires the main thread, because only that thread handles signals")
 
-    listener = _Listener(worker, settings.grace_seconds)
+    listener = _Listener(worker)
     try:
         listener.start()
         _handler.add(listener)
@@ -48,7 +47,7 @@ def handle_sigterm(worker: Worker, settings: WorkerSettings, *, by_default: bool
         listener.close()
     if listener.was_signalled:
         _handler.call_previous()
-        if not settings.forever:  # returning would mean that the queue is drained
+        if not worker.settings.forever:  # returning would mean that the queue is drained
             raise SystemExit(SIGTERM_STATUS)
 
 
@@ -59,11 +58,11 @@ class _Listener:
     method of that event, which holds the event's lock.
     """
 
-    def __init__(self, worker: Worker, grace_seconds: float | None) -> None:
+    def __init__(self, worker: Worker) -> None:
         self.was_signalled = False
         self._worker = worker
-        self._has_grace = grace_seconds is not None
-        self._grace_seconds = min(grace_seconds or 0.0, threading.TIMEOUT_MAX)
+        self._has_grace = worker.settings.grace_seconds is not None
+        self._grace_seconds = min(worker.settings.grace_seconds or 0.0, threading.TIMEOUT_MAX)
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # `put` is safe in a signal handler
         self._closed = Wakeup()
         self._thread = threading.Thread(target=self._run, name="leasekit-grace", daemon=True)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import io
 import os
-import sys
 from collections.abc import Sequence
 from typing import Final
 
 from leasekit.backends.urls import locate_existing
+from leasekit.cli.display.messages import configure_output
 from leasekit.cli.display.shell import format_command, quote
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
@@ -59,8 +58,7 @@ def check(argv: Sequence[str]) -> int:
     with usage_errors():
         backend = locate_existing(options.db)
     report = check_database(backend)
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")
+    configure_output(errors="backslashreplace")
     _print_problems("damaged", report.damage)
     if not options.quiet:
         _print_problems("note", report.notes)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import io
 import json
-import sys
 import time
 from argparse import ArgumentTypeError
 from collections.abc import Callable, Sequence
@@ -15,7 +13,7 @@ from typing import Final, NoReturn
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS, POLL_SECONDS, RetryPolicy
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate_existing
-from leasekit.cli.display.messages import describe_error, flush_output
+from leasekit.cli.display.messages import configure_output, describe_error, flush_output
 from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
@@ -63,8 +61,7 @@ class LogOptions(NameOptions):
 def log(argv: Sequence[str]) -> int:
     """Run `leases log` and return its exit status."""
     options = _parse(argv)
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")
+    configure_output(errors="backslashreplace")
     to_line = _to_json if options.json else _to_text
     with usage_errors():
         backend = locate_existing(options.db)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 import sys
 from collections.abc import Iterator, Sequence
@@ -18,7 +17,7 @@ from leasekit.backends.urls import locate
 from leasekit.cli.commands.log import to_json_object
 from leasekit.cli.display.health import describe_problem, format_metrics, list_problems
 from leasekit.cli.display.job_details import format_job
-from leasekit.cli.display.messages import flush_output, print_message
+from leasekit.cli.display.messages import configure_output, flush_output, print_message
 from leasekit.cli.display.overview import format_overview
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, usage_errors
@@ -96,8 +95,7 @@ def status(argv: Sequence[str]) -> int:
     if options.json:
         _print_json(report)
     elif options.prometheus:
-        if isinstance(sys.stdout, io.TextIOWrapper):
-            sys.stdout.reconfigure(encoding="utf-8", newline="\n")  # as the format requires
+        configure_output(encoding="utf-8", newline="\n")  # as the format requires
         print(format_metrics(report, options.queue or DEFAULT_QUEUE), end="")
     else:
         _print_text(report, options)
@@ -166,8 +164,7 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
 
 
 def _print_text(report: Report, options: StatusOptions) -> None:
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")
+    configure_output(errors="backslashreplace")
     abbreviate = bool(sys.stdout) and sys.stdout.isatty()
     if options.names:
         for index, job in enumerate((*report.jobs(), *report.ended())):

@@ -24,6 +24,7 @@ from leasekit.events.logger import log_event
 from leasekit.events.model import NO_RESULT_DETAIL, NewEvent
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.worker.loop import Worker
+from leasekit.worker.reporting import Reporter
 from leasekit.worker.settings import MAX_CONCURRENCY, check_settings
 
 USAGE: Final = """\
@@ -104,7 +105,7 @@ def work(argv: Sequence[str]) -> int:
     worker = Worker(settings, _StderrReporter(options))
     with Signals(settings.grace_seconds) as signals:
         signals.defer()  # for the whole run, so that no signal interrupts a transaction
-        executor = CommandExecutor(worker, settings, options, signals, log_dir)
+        executor = CommandExecutor(worker, options, signals, log_dir)
         if not worker.wait_for_database():
             options.note(f"no jobs have been added to {settings.backend.address!r}")
         given_up = worker.run(executor)
@@ -171,7 +172,7 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
     return options
 
 
-class _StderrReporter:
+class _StderrReporter(Reporter):
     """Prints a worker's messages without tracebacks. --quiet suppresses the notices."""
 
     def __init__(self, options: WorkOptions) -> None:

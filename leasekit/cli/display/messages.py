@@ -1,10 +1,12 @@
-"""Format messages, print them to standard error, and flush standard output."""
+"""Format messages, print them to standard error, and manage standard output."""
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 from contextlib import suppress
+from typing import Any
 
 from leasekit.backends.lock_holder import explain_error
 from leasekit.redaction import redact_message
@@ -20,6 +22,12 @@ def print_message(text: str) -> None:
     line = f"leases: {text}\n".encode(sys.stderr.encoding, "backslashreplace")
     with suppress(OSError):  # the terminal may be gone
         os.write(2, line)
+
+
+def configure_output(**options: Any) -> None:
+    """Reconfigure standard output, unless it is closed or has been replaced."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(**options)
 
 
 def flush_output() -> None:

@@ -285,14 +285,12 @@ def spawn_command(
     spawn = partial(spawn, file_actions=file_actions)
     # Python ignores these two, and a child would inherit it.
     spawn = partial(spawn, setsigmask=mask, setsigdef=(signal.SIGPIPE, signal.SIGXFSZ))
-    program = command[0]
+    program, error_type = command[0], CommandError
     try:
         return spawn(program, command, environment)
     except UnicodeEncodeError as error:
         problem = f"its arguments or $LEASE_NAME cannot be encoded in {error.encoding}"
-        raise InvalidArguments(
-            ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}"
-        ) from None
+        error_type = InvalidArguments
     except (FileNotFoundError, ValueError):  # ValueError if the program name is empty
         from shutil import which  # slow to import, and rarely needed
 
@@ -310,10 +308,8 @@ def spawn_command(
             return spawn("/bin/sh", ["sh", *script], environment)
         problem = os.strerror(error.errno or 0)
         if error.errno == errno.E2BIG:
-            raise InvalidArguments(
-                ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}"
-            ) from None
-    raise CommandError(ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}")
+            error_type = InvalidArguments
+    raise error_type(ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}")
 
 
 def _group_is_running(group: int) -> bool:

@@ -25,7 +25,6 @@ from leasekit.worker import exits
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.loop import Executor, Worker
-from leasekit.worker.settings import WorkerSettings
 
 CANNOT_START_STATUSES: Final = ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE
 
@@ -34,16 +33,10 @@ class CommandExecutor(Executor):
     """Runs COMMAND for each attempt, and applies signals to the worker. No command gets stuck."""
 
     def __init__(
-        self,
-        worker: Worker,
-        settings: WorkerSettings,
-        options: CommandOptions,
-        signals: Signals,
-        log_dir: str | None,
+        self, worker: Worker, options: CommandOptions, signals: Signals, log_dir: str | None
     ) -> None:
         self.progress = Progress(worker, quiet=options.quiet)
         self._worker = worker
-        self._settings = settings
         self._options = options
         self._signals = signals
         self._log_dir = log_dir
@@ -134,7 +127,7 @@ class CommandExecutor(Executor):
 
     def _run_job(self, held: Held, redirections: Mapping[int, int]) -> Supervision[HandlerExit]:
         try:
-            files = JobFiles(held.payload, self._settings.backend)
+            files = JobFiles(held.payload, self._worker.settings.backend)
         except OSError as error:  # every other job would fail in the same way
             message = f"cannot create $LEASE_PAYLOAD: {describe_error(error)}; check $TMPDIR"
             return exits.stopped(CommandError(ExitStatus.FAILED, message))
@@ -145,7 +138,7 @@ class CommandExecutor(Executor):
             "LEASE_RESULT": files.result_path,
         }
         # Several commands cannot share the terminal's input.
-        has_empty_stdin = self._settings.concurrency > 1 or not os.isatty(0)
+        has_empty_stdin = self._worker.settings.concurrency > 1 or not os.isatty(0)
         with closing(files):
             try:
                 yield from supervise_command(
