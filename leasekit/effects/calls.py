@@ -130,8 +130,10 @@ class ActiveCall:
         self.calls.active[self] = None
         try:
             yield
-        except Exception as error:
-            self.claim(error)
+        except BaseException as error:
+            self.calls.has_failed_call = True
+            if isinstance(error, Exception):
+                self.claim(error)
             raise
         finally:
             self.end()
@@ -190,6 +192,7 @@ class Calls:
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
+        has_failed_call: Whether any call has raised an exception or was cancelled.
         has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
             used an asynchronous client that records a model.
         shared_tools: Its use of each tool of `leasekit.agents`, until it has ended.
@@ -204,7 +207,7 @@ class Calls:
         self.decision: Exception | None = None
         self.failure: Exception | None = None
         self.unfinished: Exception | None = None
-        self.has_async_tools = False
+        self.has_failed_call = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
         self.started_at = time.monotonic()
         self.limit_at = math.inf

@@ -38,6 +38,7 @@ class WriteGate:
         pid: The process that holds the lease.
         outer_context: That of the code around the work.
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
+        has_raised: Whether the user's code has ended with an exception.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
         failure_watchers: Each gets the exception with which the user's code ends, if there is one.
@@ -75,14 +76,14 @@ class WriteGate:
         self.database_waits = Waits()
         self.lock_waits = Waits()
         self.report_blockage: Callable[[Blockage | None], None] = lambda blockage: None
-        self._has_raised = False
+        self.has_raised = False
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
         """Wait for the calls in flight, and then `end`. Suspend only if `is_async`.
 
         `error` is what the user's code raised, if anything.
         """
-        calls, self._has_raised = self.calls, error is not None
+        calls, self.has_raised = self.calls, error is not None
         try:
             calls.close(Phase.WAITING)
             while self.failure_watchers:
@@ -115,10 +116,11 @@ class WriteGate:
             error = check()
             self.calls.unfinished = self.calls.unfinished or error
 
-    def has_failed(self) -> bool:
-        """Tell an end check whether the work is known not to succeed."""
-        calls, reason = self.calls, self.client.cancellation.reason
-        return bool(self._has_raised or calls.decision or calls.unfinished or reason)
+    def find_failure(self) -> Exception | None:
+        """Return why the work cannot succeed even if the user's code returns, if that is known."""
+        cancellation = self.client.cancellation
+        error = cancellation.reason or self.calls.decision or self.calls.unfinished
+        return error or (self.client.describe_end() if cancellation.is_interrupted else None)
 
     def add_commit_check(self, calls: Sequence[ActiveCall], database: str, check: EndCheck) -> None:
         """Verify that commits are durable before the work, or any of `calls`, counts as done."""

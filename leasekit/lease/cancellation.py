@@ -15,6 +15,7 @@ class Cancellation:
     Attributes:
         lost: The event that the work sees as `held.lost`.
         reason: The first cause: `LeaseLost`, `TimeoutError`, or the error that prevented renewal.
+        is_interrupted: Whether a stopping worker has set `lost`. It still renews the leases.
         is_database_unavailable: Whether the latest try to finish the work, or to recover an expired
             lease, met a transient error. The leases are then left to expire, because releasing
             them would wait for the database once more.
@@ -23,7 +24,7 @@ class Cancellation:
     def __init__(self) -> None:
         self.lost = threading.Event()
         self.reason: Exception | None = None
-        self.is_database_unavailable = False
+        self.is_interrupted = self.is_database_unavailable = False
 
     def cancel(self, reason: Exception) -> None:
         """Request that the work stops. Any thread can call this method."""

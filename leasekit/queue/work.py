@@ -99,8 +99,9 @@ def work(
             subclass of `SystemExit` 3 seconds later.
         around: A function that takes the `Held` and returns a context manager, in which the handler
             then runs. Use it to set up and release a framework's resources for each job. An
-            exception in it fails the attempt, and it cannot suppress the handler's exception.
-            Django's connections are cleaned up without it.
+            exception in it fails the attempt. It gets the handler's exception, or else the reason
+            why the attempt is known to have failed, and cannot suppress either. Django's
+            connections are cleaned up without it.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:

@@ -103,7 +103,6 @@ class Attempt:
         self.is_uncounted = False
         self.conclusion: Verdict | None = None
         self._created_at = time.perf_counter()
-        self._is_interrupted = False
         self._verdict_lock = threading.Lock()
         self._payload = claim.payload
         self._store = store
@@ -206,7 +205,7 @@ class Attempt:
     def interrupt(self) -> None:
         """Ask the handler to stop. The lease is renewed until it does."""
         self.keep_failure()
-        self._is_interrupted = True
+        self._cancellation.is_interrupted = True
         self.calls.advance(Phase.STOPPING)
         self._cancellation.lost.set()
 
@@ -252,7 +251,7 @@ class Attempt:
         cause = self._cancellation.reason
         if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
             return handler_exit.verdict
-        if self._is_interrupted:
+        if self._cancellation.is_interrupted:
             return exits.stopped().verdict
         if handler_exit is None:
             if self.is_pending:
@@ -367,7 +366,7 @@ class Attempt:
         self.client.stop_renewal()
         self._cleanup.close()
         # Free the handler's local variables, which its exceptions keep in reference cycles.
-        self.error = self.calls.decision = self.calls.failure = None
+        self.error = self.calls.decision = self.calls.failure = self.calls.unfinished = None
         if self.exit and self.exit.error is not None and not self.exit.stops_worker:
             self.exit = HandlerExit(self.exit.verdict)
         if reason := self._cancellation.reason:  # the handler's calls may have raised it

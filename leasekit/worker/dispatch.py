@@ -9,15 +9,21 @@ from contextlib import (
     AbstractContextManager,
     AsyncExitStack,
     ExitStack,
+    suppress,
 )
-from typing import TypeVar
+from typing import Any, TypeVar
 
+from leasekit.backends.base import Session, clock
+from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.callables import check_function
 from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.effects.intents import raise_if_intent_is_open
+from leasekit.errors import EffectUnknown
 from leasekit.holds.held import Held, enter_work, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.worker import django_connections
+from leases import LeaseLost
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]
@@ -49,6 +55,32 @@ async def _finish(held: Held, error: BaseException | None, *, is_async: bool) ->
     gate.raise_decision(error)
 
 
+async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]:
+    """Tell the hook if the attempt cannot succeed although its handler has returned.
+
+    A hook that ends normally can commit what the handler wrote, and the next attempt would repeat
+    that. `Attempt.end` finds the same failure, so the hook need not raise it again.
+    """
+    gate = gate_of(held)
+    client, calls = gate.client, gate.calls
+
+    def look_for_failure(session: Session) -> None:
+        try:
+            gate.backlog.store(session, [held.name])
+            client.confirm_while_running(session)
+            raise_if_intent_is_open(session, held.name)
+        except (LeaseLost, EffectUnknown) as error:
+            calls.unfinished = error
+
+    may_have_expired = client.renewed_at_ms + client.ttl_ms <= clock()
+    may_have_intent = held.epoch > 1 or calls.has_failed_call
+    if (may_have_expired or may_have_intent) and not gate.find_failure():
+        with suppress(*DATABASE_ERRORS, OSError):  # the worker keeps the result during an outage
+            await gate.call_database(look_for_failure, is_async=is_async)
+    error = gate.find_failure()
+    return (type(error), error, error.__traceback__) if error else (None, None, None)
+
+
 def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
     """Return a function that calls the handler of a job's queue, inside the hook."""
     if around is not None:
@@ -68,13 +100,13 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         stack = ExitStack()
         try:
             stack.enter_context(hook(held))
-            return call_handler(held)
+            value = call_handler(held)
+            stack.__exit__(*run_synchronously(_exit_arguments(held, is_async=False)))
         except BaseException:
             # In a `with` statement, the hook could suppress the error and so complete the job.
             stack.__exit__(*sys.exc_info())
             raise
-        finally:
-            stack.close()
+        return value
 
     def run(held: Held) -> object:
         enter_work(held)  # each handler has its own context
@@ -113,11 +145,13 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
                 await stack.enter_async_context(manager)
             else:
                 stack.enter_context(manager)
-            return await call_handler(held)
+            value = await call_handler(held)
+            # A synchronous hook can have a lock or a connection that no other task may meet.
+            may_suspend = isinstance(manager, AbstractAsyncContextManager)
+            await stack.__aexit__(*await _exit_arguments(held, is_async=may_suspend))
         except BaseException:
             await stack.__aexit__(*sys.exc_info())
             raise
-        finally:
-            await stack.aclose()
+        return value
 
     return run

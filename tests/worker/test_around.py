@@ -4,15 +4,44 @@ import asyncio
 import sqlite3
 import threading
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from unittest import mock
 
-from leasekit import add, coroutines, result, sql, status
+from leasekit import (
+    EffectUnknown,
+    NotPerformed,
+    add,
+    coroutines,
+    hold,
+    resolve,
+    result,
+    sql,
+    status,
+)
+from leasekit.lease.client import LeaseClient
+from leases import LeaseLost
 from tests.project.documentation import requires_leasekit_sql
+from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 
 class AroundTest(QueueTestCase):
-    def run_worker(self, handler, around):
-        return self.work(handler, around=around, attempts=1, concurrency=2)
+    def run_worker(self, handler, around, attempts=1, **options):
+        return self.work(handler, around=around, attempts=attempts, concurrency=2, **options)
+
+    @contextmanager
+    def transaction(self, held):
+        """Note whether a hook would commit the attempt's writes, or what rolls them back."""
+        try:
+            yield
+        except BaseException as error:
+            self.endings.append(type(error))
+            raise
+        self.endings.append("commit")
+
+    def setUp(self):
+        super().setUp()
+        self.endings = []
 
     def test_hook_surrounds_each_handler_on_its_thread(self):
         @contextmanager
@@ -67,6 +96,77 @@ class AroundTest(QueueTestCase):
         )
         self.assertIn("still open", status().jobs[0].reason)
 
+    @slow
+    def test_hook_rolls_back_a_handler_that_returns_after_its_limit(self):
+        add("job")
+        self.run_worker(lambda held: held.lost.wait(TIMEOUT_SECONDS), self.transaction, limit=0.2)
+        self.wait_until(lambda: self.endings)
+        self.assertEqual((self.endings, self.jobs()), ([TimeoutError], [("job", "given up", 1)]))
+
+    def test_hook_rolls_back_a_paused_handler_that_has_yet_to_notice_a_takeover(self):
+        def handler(held):
+            self.clock.sleep(3600)
+            with hold("job", once=True):
+                self.assertFalse(held.lost.is_set())
+
+        add("job")
+        self.run_worker(handler, self.transaction, ttl=600)
+        self.assertEqual(self.endings, [LeaseLost])
+
+    def test_hook_commits_for_a_paused_handler_whose_job_was_not_taken_over(self):
+        add("job")
+        self.run_worker(lambda held: self.clock.sleep(3600), self.transaction, ttl=600)
+        self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
+
+    def test_hook_rolls_back_until_the_outcome_of_an_effect_is_known(self):
+        def handler(held):
+            if held.attempt != 2:  # an attempt can also ignore an earlier intent
+                with suppress(ZeroDivisionError):
+                    held.effect("mail", lambda key: 1 / 0)
+
+        add("job")
+        self.assertEqual(self.run_worker(handler, self.transaction, attempts=2), ["job"])
+        self.assertEqual(self.endings, [EffectUnknown] * 2)
+        resolve("job", "mail", attempt=1, done=True)
+        self.assertEqual(self.run_worker(handler, self.transaction), [])
+        self.assertEqual(self.endings[2:], ["commit"])
+
+    def test_hook_commits_after_an_effect_that_did_nothing(self):
+        def refuse(key):
+            raise NotPerformed
+
+        def handler(held):
+            with suppress(NotPerformed):
+                held.effect("mail", refuse)
+
+        add("job")
+        self.run_worker(handler, self.transaction)
+        self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
+
+    def test_hook_commits_if_an_outage_hides_whether_the_lease_is_lost(self):
+        def handler(held):
+            self.clock.sleep(3600)
+
+        add("job")
+        with mock.patch.object(LeaseClient, "confirm_while_running", side_effect=OSError):
+            self.run_worker(handler, self.transaction, ttl=600)
+        self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
+
+    def test_hook_rolls_back_a_handler_that_has_not_awaited_its_effect(self):
+        async def send(key):
+            pass
+
+        calls = []
+        add("job")
+        self.run_worker(lambda held: calls.append(held.effect("mail", send)), self.transaction)
+        calls.pop().close()
+        self.assertEqual((self.endings, self.jobs()), ([TypeError], [("job", "given up", 1)]))
+
+    def test_hook_commits_if_the_handler_has_set_lost_to_stop_its_own_threads(self):
+        add("job")
+        self.run_worker(lambda held: held.lost.set(), self.transaction)
+        self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
+
     def test_hook_that_is_not_callable_is_refused_before_any_job(self):
         add("job")
         self.assertRaises(TypeError, self.run_worker, print, suppress(OSError))
@@ -74,11 +174,40 @@ class AroundTest(QueueTestCase):
 
 
 class AsyncAroundTest(AroundTest):
-    def run_worker(self, handler, around):
+    def run_worker(self, handler, around, attempts=1, **options):
         async def async_handler(held):
             return handler(held)
 
-        return asyncio.run(coroutines.work(async_handler, around=around, attempts=1))
+        return asyncio.run(
+            coroutines.work(async_handler, around=around, attempts=attempts, **options)
+        )
+
+    def test_no_other_task_runs_between_a_handler_and_the_end_of_a_synchronous_hook(self):
+        def handler(held):
+            self.clock.sleep(3600)  # so that the worker has to confirm the lease
+            asyncio.get_running_loop().call_soon(self.endings.append, "another task")
+
+        add("job")
+        self.run_worker(handler, self.transaction, ttl=600)
+        self.assertEqual(self.endings, ["commit", "another task"])
+
+    def test_asynchronous_hook_rolls_back_after_an_effect_whose_wait_was_cancelled(self):
+        @asynccontextmanager
+        async def around(held):
+            with self.transaction(held):
+                yield
+
+        async def handler(held):
+            async def send(key):
+                call.cancel()
+                await asyncio.sleep(TIMEOUT_SECONDS)
+
+            call = asyncio.create_task(held.effect("mail", send))
+            await asyncio.wait([call])
+
+        add("job")
+        asyncio.run(coroutines.work(handler, around=around, attempts=1))
+        self.assertEqual((self.endings, status().jobs[0].state), ([EffectUnknown], "unknown"))
 
     def test_hook_can_be_asynchronous(self):
         @asynccontextmanager

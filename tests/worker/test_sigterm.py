@@ -162,6 +162,29 @@ work(handler, grace=600, ttl=0.1)
                 self.assertEqual(self.jobs("state, attempts, result"), [("open", 0, None)] * 2)
                 self.assert_released("a")
 
+    def test_hook_does_not_commit_for_a_handler_that_returns_early(self):
+        add("a", "b")
+        setup = """
+from contextlib import contextmanager
+@contextmanager
+def transaction(held):
+    try:
+        yield
+    except Exception as error:
+        say(type(error).__name__)
+        raise
+    say("commit")
+"""
+        for call, slots in CALLS:
+            with self.subTest(call):
+                process = self.start(setup + call.format("forever=True, around=transaction"), slots)
+                process.terminate()
+                code, output = self.end(process)
+                self.assertEqual(
+                    (code, sorted(output)), (0, ["LeaseLost"] * slots + ["lost"] * slots)
+                )
+                self.assertEqual(self.jobs("state, attempts"), [("open", 0)] * 2)
+
     def test_attempt_is_not_counted_if_the_stopping_worker_is_killed(self):
         add("a")
         for call in (

@@ -46,6 +46,7 @@ from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
 from tests.support.queues import succeed
 from tests.worker import (
+    test_around,
     test_async_worker,
     test_concurrency,
     test_handlers,
@@ -131,6 +132,14 @@ class ReferenceRulesTest(PostgresQueueTestCase, test_reference_rules.ReferenceRu
 
 
 class CancelTest(PostgresQueueTestCase, test_worker.CancelTest):
+    pass
+
+
+class AroundTest(PostgresQueueTestCase, test_around.AroundTest):
+    pass
+
+
+class AsyncAroundTest(PostgresQueueTestCase, test_around.AsyncAroundTest):
     pass
 
 
