@@ -73,7 +73,7 @@ async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]
             calls.unfinished = error
 
     may_have_expired = client.renewed_at_ms + client.ttl_ms <= clock()
-    may_have_intent = held.epoch > 1 or calls.has_failed_call
+    may_have_intent = held.epoch > 1 or calls.has_failed_call or calls.active
     if (may_have_expired or may_have_intent) and not gate.find_failure():
         with suppress(*DATABASE_ERRORS, OSError):  # the worker keeps the result during an outage
             await gate.call_database(look_for_failure, is_async=is_async)

@@ -3,7 +3,9 @@
 import asyncio
 import sqlite3
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from contextvars import copy_context
 from unittest import mock
 
 from leasekit import (
@@ -143,6 +145,26 @@ class AroundTest(QueueTestCase):
         self.run_worker(handler, self.transaction)
         self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
 
+    def test_hook_commits_after_a_repeatable_call_has_outlived_its_caller_and_failed(self):
+        def inner(key):
+            started.set()
+            recorded.wait(TIMEOUT_SECONDS)
+            raise OSError
+
+        def handler(held):
+            def outer(key):
+                threads.submit(copy_context().run, held.effect, "inner", inner, repeat=True)
+                started.wait(TIMEOUT_SECONDS)
+
+            with ThreadPoolExecutor() as threads:
+                held.effect("outer", outer)  # its result makes the inner step owed
+                recorded.set()
+
+        started, recorded = threading.Event(), threading.Event()
+        add("job")
+        self.run_worker(handler, self.transaction)
+        self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
+
     def test_hook_commits_if_an_outage_hides_whether_the_lease_is_lost(self):
         def handler(held):
             self.clock.sleep(3600)
@@ -190,6 +212,23 @@ class AsyncAroundTest(AroundTest):
         add("job")
         self.run_worker(handler, self.transaction, ttl=600)
         self.assertEqual(self.endings, ["commit", "another task"])
+
+    @slow
+    def test_hook_rolls_back_while_an_abandoned_tool_is_still_running(self):
+        async def handler(held):
+            @held.tool(once_per=[])
+            async def send():
+                call.cancel()
+                while not self.endings:
+                    with suppress(asyncio.CancelledError):
+                        await asyncio.sleep(0.01)
+
+            call = asyncio.create_task(send())
+            await asyncio.wait([call])
+
+        add("job")
+        asyncio.run(coroutines.work(handler, around=self.transaction, attempts=1, ttl=1))
+        self.assertEqual(self.endings[0], EffectUnknown)
 
     def test_asynchronous_hook_rolls_back_after_an_effect_whose_wait_was_cancelled(self):
         @asynccontextmanager
