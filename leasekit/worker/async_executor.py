@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
-from functools import partial
 
 from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.effects.calls import Phase
 from leasekit.holds.held import Held, gate_of
 from leasekit.worker import exits, handlers
 from leasekit.worker.attempt import Attempt
@@ -28,7 +29,7 @@ class AsyncExecutor:
         self._function = function
         self._loop = asyncio.get_running_loop()
         self._context = copy_context()  # each task gets a copy
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: dict[asyncio.Task[None], Attempt] = {}
         self._running: set[Attempt] = set()
         self._submitted: list[Attempt] = []  # that the loop has yet to receive
         self._timed_out: set[Attempt] = set()  # whose tasks were cancelled, and have not ended
@@ -41,18 +42,19 @@ class AsyncExecutor:
 
     async def run(self) -> list[str]:
         """Run the worker. A cancellation takes effect only after it has released its jobs."""
-        has_ended = asyncio.Event()
+        has_ended: asyncio.Future[None] = self._loop.create_future()
+        self._waiter = asyncio.shield(has_ended)
         thread = threading.Thread(
             target=self._run_worker, args=[has_ended], name="leasekit-worker", daemon=True
         )
         start_with_signals_blocked(thread)
         try:
-            await has_ended.wait()
+            await self._waiter
         except asyncio.CancelledError:
             self._cancel()
-            while not has_ended.is_set():
+            while not has_ended.done():
                 try:
-                    await has_ended.wait()
+                    await asyncio.shield(has_ended)
                 except asyncio.CancelledError:
                     self._worker.stop_at = -math.inf
                     for task in self._tasks:
@@ -68,12 +70,16 @@ class AsyncExecutor:
     def _cancel(self) -> None:
         if not self._is_stopping:
             self._is_stopping = True
-            for attempt in self._running.copy():
-                attempt.keep_failure()
-            self._worker.stop()
+            self._worker.interrupt()
             self._wakeup.set()
-            for task in self._tasks:
-                task.cancel()
+            for task, attempt in self._tasks.items():
+                if attempt.calls.phase < Phase.ENDED:  # otherwise, its hook may be committing
+                    task.cancel()
+
+    def _check_for_cancellation(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
+        """If all tasks are cancelled at once, a handler can return before `run` has noticed."""
+        if self._waiter.cancelled() and (sys.version_info < (3, 11) or task.cancelling()):
+            attempt.client.cancellation.is_interrupted = True
 
     def _start_tasks(self, attempts: list[Attempt]) -> None:
         for attempt in attempts:
@@ -87,17 +93,19 @@ class AsyncExecutor:
             return
         attempt.is_pending = False
         task = self._loop.create_task(self._run_attempt(attempt))
-        self._tasks.add(task)
-        if math.isfinite(delay := -attempt.seconds_past_limit()):
-            timer = self._loop.call_later(delay, self._time_out, attempt, task)
-            task.add_done_callback(lambda _: timer.cancel())
-        task.add_done_callback(partial(self._on_task_done, attempt))
+        self._tasks[task] = attempt
+        gate_of(attempt.held).end_checks[self] = lambda: self._check_for_cancellation(attempt, task)
+        self._watch_limit(attempt, task)
+        task.add_done_callback(self._on_task_done)
 
-    def _time_out(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
-        if not task.done():
+    def _watch_limit(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
+        if (delay := -attempt.seconds_past_limit()) <= 0 and not task.done():
             attempt.time_out()
             task.cancel()
             self._timed_out.add(attempt)
+        elif 0 < delay < math.inf:
+            timer = self._loop.call_later(delay, self._watch_limit, attempt, task)
+            task.add_done_callback(lambda _: timer.cancel())
 
     async def _run_attempt(self, attempt: Attempt) -> None:
         """End the attempt at once, because other tasks can delay a callback past the limit."""
@@ -124,8 +132,8 @@ class AsyncExecutor:
                 with suppress(Exception):
                     await gate.rollbacks.pop()()
 
-    def _on_task_done(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        attempt = self._tasks.pop(task)
         try:
             task.result()
         except asyncio.CancelledError as error:
@@ -143,13 +151,13 @@ class AsyncExecutor:
 
     # ---- On the worker's thread
 
-    def _run_worker(self, has_ended: asyncio.Event) -> None:
+    def _run_worker(self, has_ended: asyncio.Future[None]) -> None:
         try:
             self._worker.run(self)
         except BaseException as error:
             self._error = error
         with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(has_ended.set)
+            self._loop.call_soon_threadsafe(has_ended.set_result, None)
 
     def submit(self, attempt: Attempt) -> None:
         """Start a task for the attempt, together with the others of its batch."""

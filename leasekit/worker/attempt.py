@@ -19,7 +19,7 @@ from leasekit.effects.backlog import Backlog
 from leasekit.effects.calls import Phase
 from leasekit.effects.intents import raise_if_intent_is_open
 from leasekit.effects.write_gate import WriteGate
-from leasekit.errors import Taken
+from leasekit.errors import EffectUnknown, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.model import NO_RESULT_DETAIL
 from leasekit.holds.held import Held
@@ -72,8 +72,8 @@ class WorkerServices(Protocol):
 class Attempt:
     """The worker calls `start`, `conclude`, `ending` and `close`, in that order.
 
-    In between, the first call of `end` or `time_out` fixes the verdict, and `keep_failure` can do
-    so. Any thread can call those methods and `interrupt`.
+    In between, the first call of `end` or `time_out` fixes the verdict, and `interrupt` can do
+    so. Any thread can call those methods.
 
     Attributes:
         claimed: The job, as the claim stored it.
@@ -193,21 +193,24 @@ class Attempt:
     # ---- Reaching a verdict
 
     def seconds_past_limit(self) -> float:
-        """Return the time since `limit` passed. It is negative until then."""
-        return self._user_code.seconds_past_limit()
+        """Return the time since `limit` passed. A hook gets one more `ttl` to end, and commit."""
+        has_ended_in_time = self.calls.phase is Phase.ENDED and self.verdict is None
+        extra_seconds = self._settings.ttl_ms / 1000 if has_ended_in_time else 0
+        return self._user_code.seconds_past_limit() - extra_seconds
 
-    def keep_failure(self) -> None:
+    def _keep_failure(self) -> None:
         """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""
         with self._verdict_lock:
             if self.verdict is None and (failure := self.calls.failure) is not None:
                 self.verdict = self._judge(exits.raised(failure))
 
     def interrupt(self) -> None:
-        """Ask the handler to stop. The lease is renewed until it does."""
-        self.keep_failure()
-        self._cancellation.is_interrupted = True
-        self.calls.advance(Phase.STOPPING)
-        self._cancellation.lost.set()
+        """Ask the handler to stop, unless it has ended. The lease is renewed until it does."""
+        if self.calls.phase < Phase.ENDED:  # otherwise, its hook may already have committed
+            self._keep_failure()
+            self._cancellation.is_interrupted = True
+            self.calls.advance(Phase.STOPPING)
+            self._cancellation.lost.set()
 
     def end(self, handler_exit: HandlerExit) -> Verdict:
         """Note how the handler ended, and return the verdict that stands."""
@@ -235,9 +238,10 @@ class Attempt:
 
     def time_out(self) -> bool:
         """Note that `limit` has passed, and return whether the handler is still running."""
-        self.keep_failure()
+        self._keep_failure()
         with self._verdict_lock:
-            if self.exit is None:
+            is_extended = self.calls.phase is Phase.ENDED and self.seconds_past_limit() < 0
+            if self.exit is None and not is_extended:
                 self.verdict = self.verdict or self._judge(None)
                 self._user_code.expire()
             return self.exit is None
@@ -349,6 +353,7 @@ class Attempt:
     def ending(self) -> Ending:
         """Stop renewal, which could claim a released lease again, and return what to record."""
         output = self._user_code.output
+        has_returned = self.verdict is not None and self.verdict.kind is VerdictKind.SUCCEEDED
         return Ending(
             self.claimed,
             self.client.stop_renewal(),
@@ -358,7 +363,7 @@ class Attempt:
             self._user_code.published_name(),
             self.failure_note,
             format_traceback(self.error),
-            self.verdict is not None and self.verdict.kind is VerdictKind.SUCCEEDED,
+            has_returned or isinstance(self.calls.unfinished, EffectUnknown),  # found for a hook
         )
 
     def close(self) -> None:

@@ -105,6 +105,28 @@ class AroundTest(QueueTestCase):
         self.wait_until(lambda: self.endings)
         self.assertEqual((self.endings, self.jobs()), ([TimeoutError], [("job", "given up", 1)]))
 
+    @slow
+    def test_limit_does_not_discard_what_the_hook_is_committing(self):
+        @contextmanager
+        def around(held):
+            yield
+            self.endings.append(held.lost.wait(1.5))
+
+        add("job")
+        self.run_worker(lambda held: None, around, limit=0.75)
+        self.assertEqual((self.endings, self.jobs()), ([False], [("job", "done", 1)]))
+
+    @slow
+    def test_hook_that_does_not_end_within_a_ttl_of_the_limit_fails_the_attempt(self):
+        @contextmanager
+        def around(held):
+            yield
+            held.lost.wait(TIMEOUT_SECONDS)
+
+        add("job")
+        self.assertEqual(self.run_worker(lambda held: None, around, limit=0.5, ttl=1), ["job"])
+        self.assertIn("longer than", status().jobs[0].reason)
+
     def test_hook_rolls_back_a_paused_handler_that_has_yet_to_notice_a_takeover(self):
         def handler(held):
             self.clock.sleep(3600)
@@ -127,7 +149,7 @@ class AroundTest(QueueTestCase):
                     held.effect("mail", lambda key: 1 / 0)
 
         add("job")
-        self.assertEqual(self.run_worker(handler, self.transaction, attempts=2), ["job"])
+        self.assertEqual(self.run_worker(handler, self.transaction, attempts=5), ["job"])
         self.assertEqual(self.endings, [EffectUnknown] * 2)
         resolve("job", "mail", attempt=1, done=True)
         self.assertEqual(self.run_worker(handler, self.transaction), [])
@@ -247,6 +269,39 @@ class AsyncAroundTest(AroundTest):
         add("job")
         asyncio.run(coroutines.work(handler, around=around, attempts=1))
         self.assertEqual((self.endings, status().jobs[0].state), ([EffectUnknown], "unknown"))
+
+    @slow
+    def test_asynchronous_hook_is_cancelled_only_a_ttl_after_the_limit(self):
+        @asynccontextmanager
+        async def around(held):
+            yield
+            await asyncio.sleep(1)
+            with self.transaction(held):
+                await asyncio.sleep(TIMEOUT_SECONDS)
+
+        add("job")
+        self.run_worker(lambda held: None, around, limit=0.5, ttl=2)
+        self.assertEqual(self.endings, [asyncio.CancelledError])
+
+    def test_cancelled_worker_lets_a_hook_finish_its_commit(self):
+        @asynccontextmanager
+        async def around(held):
+            yield
+            workers[0].cancel()
+            await asyncio.sleep(0.01)
+            self.endings.append(held.lost.is_set())
+
+        async def handler(held):
+            pass
+
+        async def main():
+            workers.append(asyncio.create_task(coroutines.work(handler, around=around)))
+            await asyncio.wait(workers)
+
+        workers = []
+        add("job")
+        asyncio.run(main())
+        self.assertEqual((self.endings, self.jobs()), ([False], [("job", "done", 1)]))
 
     def test_hook_can_be_asynchronous(self):
         @asynccontextmanager

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import os
 import sqlite3
+import sys
 import threading
 import unittest
 from contextlib import suppress
@@ -254,7 +255,7 @@ class ShutdownTest(AsyncWorkerTestCase):
 
         asyncio.run(main())
 
-    def test_handler_that_suppresses_cancellation_completes_its_job(self):
+    def test_handler_that_suppresses_cancellation_does_not_complete_its_job(self):
         add("a", "b")
 
         async def main():
@@ -272,7 +273,40 @@ class ShutdownTest(AsyncWorkerTestCase):
                 await worker
 
         asyncio.run(main())
-        self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "open", 0)])
+        self.assert_all_requeued()
+
+    def test_handler_that_is_cancelled_before_its_worker_does_not_complete_its_job(self):
+        add("a")
+
+        async def main():
+            tasks = asyncio.Queue()
+
+            async def handler(held):
+                tasks.put_nowait(asyncio.current_task())
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(TIMEOUT_SECONDS)
+
+            worker = asyncio.create_task(work(handler))
+            for task in await tasks.get(), worker:  # `asyncio.run` cancels in any order
+                task.cancel()
+            await asyncio.wait([worker])
+
+        asyncio.run(main())
+        self.assert_all_requeued()
+
+    @unittest.skipIf(sys.version_info < (3, 11), "requires Task.cancelling")
+    def test_handler_that_cancels_its_worker_and_returns_completes_its_job(self):
+        add("a")
+
+        async def main():
+            async def handler(held):
+                worker.cancel()
+
+            worker = asyncio.create_task(work(handler))
+            await asyncio.wait([worker])
+
+        asyncio.run(main())
+        self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     def test_job_claimed_during_the_cancellation_does_not_start(self):
         add("a")
