@@ -197,6 +197,7 @@ class Calls:
             used an asynchronous client that records a model.
         shared_tools: Its use of each tool of `leasekit.agents`, until it has ended.
         started_at: When the work began.
+        phase_at: When it entered its phase.
         limit_at: When `limit` passes.
         stop_at: Returns when the worker's grace period ends, or infinity if none is running.
     """
@@ -209,7 +210,7 @@ class Calls:
         self.unfinished: Exception | None = None
         self.has_failed_call = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
-        self.started_at = time.monotonic()
+        self.started_at = self.phase_at = time.monotonic()
         self.limit_at = math.inf
         self.stop_at: Callable[[], float] = lambda: math.inf
         self._ttl_seconds = ttl_seconds
@@ -219,7 +220,7 @@ class Calls:
         """Enter a phase, unless the work is past it."""
         with self._lock:
             if phase > self.phase:
-                self.phase = phase
+                self.phase_at, self.phase = time.monotonic(), phase
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
         """Make `error` the outcome of the work, unless the work has already failed."""

@@ -76,10 +76,11 @@ class AsyncExecutor:
                 if attempt.calls.phase < Phase.ENDED:  # otherwise, its hook may be committing
                     task.cancel()
 
-    def _check_for_cancellation(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
-        """If all tasks are cancelled at once, a handler can return before `run` has noticed."""
+    def _check_task(self, attempt: Attempt, task: asyncio.Task[None]) -> Exception | None:
+        """A handler can return before it, or `run`, notices that its task has been cancelled."""
         if self._waiter.cancelled() and (sys.version_info < (3, 11) or task.cancelling()):
-            attempt.client.cancellation.is_interrupted = True
+            attempt.client.cancellation.is_interrupted = True  # all tasks were, at once
+        return RuntimeError("the handler has cancelled itself") if _will_cancel(task) else None
 
     def _start_tasks(self, attempts: list[Attempt]) -> None:
         for attempt in attempts:
@@ -94,7 +95,7 @@ class AsyncExecutor:
         attempt.is_pending = False
         task = self._loop.create_task(self._run_attempt(attempt))
         self._tasks[task] = attempt
-        gate_of(attempt.held).end_checks[self] = lambda: self._check_for_cancellation(attempt, task)
+        gate_of(attempt.held).end_checks[self] = lambda: self._check_task(attempt, task)
         self._watch_limit(attempt, task)
         task.add_done_callback(self._on_task_done)
 
@@ -110,8 +111,7 @@ class AsyncExecutor:
     async def _run_attempt(self, attempt: Attempt) -> None:
         """End the attempt at once, because other tasks can delay a callback past the limit."""
         handler_exit = await self._run_handler(attempt.held)
-        # A task that has cancelled itself ends as cancelled. No public method predicts that.
-        if not getattr(asyncio.current_task(), "_must_cancel", False):
+        if not _will_cancel(asyncio.current_task()):
             self._end(attempt, handler_exit)
         del handler_exit  # since Python 3.12, its traceback refers to this frame
 
@@ -196,3 +196,8 @@ class AsyncExecutor:
     def is_busy(self) -> bool:
         """Return whether any task has yet to end."""
         return bool(self._running) and not self._loop.is_closed()
+
+
+def _will_cancel(task: object) -> bool:
+    """A task that has cancelled itself ends as cancelled. No public method predicts that."""
+    return getattr(task, "_must_cancel", False)

@@ -193,10 +193,11 @@ class Attempt:
     # ---- Reaching a verdict
 
     def seconds_past_limit(self) -> float:
-        """Return the time since `limit` passed. A hook gets one more `ttl` to end, and commit."""
-        has_ended_in_time = self.calls.phase is Phase.ENDED and self.verdict is None
-        extra_seconds = self._settings.ttl_ms / 1000 if has_ended_in_time else 0
-        return self._user_code.seconds_past_limit() - extra_seconds
+        """Return the time since `limit` passed. A hook gets at least a `ttl` to end, and commit."""
+        seconds = self._user_code.seconds_past_limit()
+        if self.calls.phase is Phase.ENDED and self.verdict is None:
+            return min(seconds, time.monotonic() - self.calls.phase_at - self.client.ttl_ms / 1000)
+        return seconds
 
     def _keep_failure(self) -> None:
         """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""

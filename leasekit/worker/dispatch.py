@@ -17,13 +17,15 @@ from leasekit.backends.base import Session, clock
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.callables import check_function
 from leasekit.concurrency.synchronous import run_synchronously
-from leasekit.effects.intents import raise_if_intent_is_open
+from leasekit.effects.intents import list_open_intents
 from leasekit.errors import EffectUnknown
 from leasekit.holds.held import Held, enter_work, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.jobs.sql import IS_LATEST_ATTEMPT
+from leasekit.lease.client import loss_error
 from leasekit.worker import django_connections
-from leases import LeaseLost
+from leasekit.worker.handlers import check_has_run
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]
@@ -65,12 +67,14 @@ async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]
     client, calls = gate.client, gate.calls
 
     def look_for_failure(session: Session) -> None:
-        try:
-            gate.backlog.store(session, [held.name])
-            client.confirm_while_running(session)
-            raise_if_intent_is_open(session, held.name)
-        except (LeaseLost, EffectUnknown) as error:
-            calls.unfinished = error
+        """Do not claim an expired lease again: the hook can have the SQLite file's write lock."""
+        gate.backlog.store(session, [held.name])
+        sink = session.sink.get(held.name)
+        latest = session.read((IS_LATEST_ATTEMPT, {"name": held.name, "epoch": held.epoch}))
+        if not latest.results[0] or (sink and sink.fence > client.lease.epoch):
+            calls.unfinished = loss_error(client.lease, session.leases.get(held.name))
+        elif intents := list_open_intents(session, held.name):
+            calls.unfinished = EffectUnknown(*intents[0])
 
     may_have_expired = client.renewed_at_ms + client.ttl_ms <= clock()
     may_have_intent = held.epoch > 1 or calls.has_failed_call or calls.active
@@ -94,7 +98,7 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
             run_synchronously(_finish(held, error, is_async=False))
             raise
         run_synchronously(_finish(held, None, is_async=False))
-        return value
+        return check_has_run(value)
 
     def call_in_hook(held: Held, hook: Hook) -> object:
         stack = ExitStack()
@@ -132,7 +136,7 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
             await _finish(held, error, is_async=True)
             raise
         await _finish(held, None, is_async=True)
-        return value
+        return check_has_run(value)
 
     async def run(held: Held) -> object:
         enter_work(held)

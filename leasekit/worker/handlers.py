@@ -39,6 +39,10 @@ class LimitExceeded(SystemExit):
     """
 
 
+class NeverRan(TypeError):
+    """Stops the worker, because its handler would return an unstarted call for every job."""
+
+
 def check_handler(function: object) -> None:
     """Raise TypeError if calling `function` would not run its body."""
     check_function("function", function)
@@ -71,23 +75,22 @@ def exit_of_value(value: object) -> HandlerExit:
     if value is None:
         return exits.returned(NO_RESULT)
     try:
-        if type(value) not in JSON_TYPES:
-            _check_has_run(value)
         return exits.returned(to_result(value))
     except BaseException as error:
         return exits.stopped(error)
 
 
-def _check_has_run(result: object) -> None:
-    """Raise TypeError if a handler returned a call that has not started."""
-    if _discard_unstarted_coroutine(result):
-        raise TypeError(f"the handler returned a coroutine that never ran; {COROUTINE_ADVICE}")
-    if isinstance(result, (AbstractContextManager, AbstractAsyncContextManager)):
-        result = inspect.getattr_static(result, "gen", None)  # set by @contextmanager
-    if inspect.isasyncgen(result) or _is_unstarted_generator(result):
-        raise TypeError(
-            "the handler returned a generator that never ran; consume it in the handler"
-        )
+def check_has_run(value: object) -> object:
+    """Return what a handler has returned, unless that is a call that has not started."""
+    if value is None or type(value) in JSON_TYPES:
+        return value
+    if _discard_unstarted_coroutine(value):
+        raise NeverRan(f"the handler returned a coroutine that never ran; {COROUTINE_ADVICE}")
+    is_manager = isinstance(value, (AbstractContextManager, AbstractAsyncContextManager))
+    inner = inspect.getattr_static(value, "gen", None) if is_manager else value  # @contextmanager's
+    if inspect.isasyncgen(inner) or _is_unstarted_generator(inner):
+        raise NeverRan("the handler returned a generator that never ran; consume it in the handler")
+    return value
 
 
 def _discard_unstarted_coroutine(result: object) -> bool:
@@ -118,7 +121,7 @@ def _is_unstarted_generator(result: object) -> bool:
 def exit_of_exception(error: BaseException) -> HandlerExit:
     """Return the exit of a handler that raised `error`."""
     if isinstance(error, Exception):
-        return exits.raised(error)
+        return exits.stopped(error) if isinstance(error, NeverRan) else exits.raised(error)
     if is_shutdown(error):
         return exits.stopped(error)
     reason = describe_exception(error, f"the handler raised {error!r}")

@@ -1,6 +1,7 @@
 """The hook that `work` runs around each job."""
 
 import asyncio
+import os
 import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -13,18 +14,20 @@ from leasekit import (
     NotPerformed,
     add,
     coroutines,
+    forget,
     hold,
     resolve,
     result,
     sql,
     status,
 )
-from leasekit.lease.client import LeaseClient
+from leasekit.backends.outage import OutageView
 from leases import LeaseLost
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
-from tests.support.queues import QueueTestCase
+from tests.support.queues import QueueTestCase, succeed
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 
 class AroundTest(QueueTestCase):
@@ -117,7 +120,7 @@ class AroundTest(QueueTestCase):
         self.assertEqual((self.endings, self.jobs()), ([False], [("job", "done", 1)]))
 
     @slow
-    def test_hook_that_does_not_end_within_a_ttl_of_the_limit_fails_the_attempt(self):
+    def test_hook_that_does_not_end_within_its_limit_or_a_ttl_fails_the_attempt(self):
         @contextmanager
         def around(held):
             yield
@@ -136,6 +139,36 @@ class AroundTest(QueueTestCase):
         add("job")
         self.run_worker(handler, self.transaction, ttl=600)
         self.assertEqual(self.endings, [LeaseLost])
+
+    def test_hook_rolls_back_a_paused_handler_whose_job_was_forgotten(self):
+        def handler(held):
+            self.clock.sleep(3600)
+            self.work(succeed, attempts=1)  # gives the job up
+            forget("job")
+
+        add("job")
+        self.run_worker(handler, self.transaction, ttl=600)
+        self.assertEqual(self.endings, [LeaseLost])
+
+    @slow
+    @sqlite_only
+    def test_worker_does_not_wait_for_the_write_lock_of_a_hook_whose_lease_has_expired(self):
+        @contextmanager
+        def around(held):
+            with closing(sqlite3.connect(os.environ["LEASES_DB"])) as connection:
+                connection.execute("BEGIN IMMEDIATE")
+                yield
+
+        add("job")
+        with mock.patch.object(OutageView, "note_error") as note_error:
+            self.run_worker(lambda held: self.clock.sleep(3600), around, ttl=600)
+        self.assertEqual((note_error.call_args, self.jobs()), (None, [("job", "done", 1)]))
+
+    def test_hook_rolls_back_a_handler_that_returns_a_call_which_never_ran(self):
+        add("job")
+        with self.assertRaises(TypeError):
+            self.run_worker(lambda held: asyncio.sleep(0), self.transaction)
+        self.assertTrue(issubclass(*self.endings, TypeError))
 
     def test_hook_commits_for_a_paused_handler_whose_job_was_not_taken_over(self):
         add("job")
@@ -192,7 +225,7 @@ class AroundTest(QueueTestCase):
             self.clock.sleep(3600)
 
         add("job")
-        with mock.patch.object(LeaseClient, "confirm_while_running", side_effect=OSError):
+        with mock.patch("leasekit.worker.dispatch.list_open_intents", side_effect=OSError):
             self.run_worker(handler, self.transaction, ttl=600)
         self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
 
@@ -271,7 +304,7 @@ class AsyncAroundTest(AroundTest):
         self.assertEqual((self.endings, status().jobs[0].state), ([EffectUnknown], "unknown"))
 
     @slow
-    def test_asynchronous_hook_is_cancelled_only_a_ttl_after_the_limit(self):
+    def test_asynchronous_hook_is_cancelled_only_a_ttl_after_its_handler(self):
         @asynccontextmanager
         async def around(held):
             yield
@@ -302,6 +335,11 @@ class AsyncAroundTest(AroundTest):
         add("job")
         asyncio.run(main())
         self.assertEqual((self.endings, self.jobs()), ([False], [("job", "done", 1)]))
+
+    def test_hook_rolls_back_a_handler_that_has_cancelled_its_own_task(self):
+        add("job")
+        self.run_worker(lambda held: asyncio.current_task().cancel(), self.transaction)
+        self.assertEqual((self.endings, self.jobs()), ([RuntimeError], [("job", "given up", 1)]))
 
     def test_hook_can_be_asynchronous(self):
         @asynccontextmanager

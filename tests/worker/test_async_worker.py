@@ -257,6 +257,7 @@ class ShutdownTest(AsyncWorkerTestCase):
 
     def test_handler_that_suppresses_cancellation_does_not_complete_its_job(self):
         add("a", "b")
+        seen = []
 
         async def main():
             started = asyncio.Event()
@@ -265,6 +266,7 @@ class ShutdownTest(AsyncWorkerTestCase):
                 started.set()
                 with suppress(asyncio.CancelledError):
                     await asyncio.sleep(TIMEOUT_SECONDS)
+                seen.append(held.lost.is_set())
 
             worker = asyncio.create_task(work(handler, together=1))
             await started.wait()
@@ -274,6 +276,7 @@ class ShutdownTest(AsyncWorkerTestCase):
 
         asyncio.run(main())
         self.assert_all_requeued()
+        self.assertEqual(seen, [True])
 
     def test_handler_that_is_cancelled_before_its_worker_does_not_complete_its_job(self):
         add("a")
