@@ -10,7 +10,6 @@ from __future__ import annotations
 from asyncio import CancelledError
 from collections.abc import Coroutine
 from functools import partial
-from types import TracebackType
 from typing import Any, Final, Protocol
 
 from leasekit.backends.base import FILE_SCHEME, Session, clock
@@ -87,12 +86,7 @@ class TurnContextManager:
         run_synchronously(self._begin())
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         run_synchronously(self._end(error))
 
     async def __aenter__(self) -> Turn:
@@ -104,12 +98,7 @@ class TurnContextManager:
             raise
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         await self._run_to_its_end(self._end(error))
 
     async def _run_to_its_end(self, coroutine: Coroutine[Any, Any, None]) -> None:

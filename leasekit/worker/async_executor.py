@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import math
-import sys
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
+from functools import partial
 
 from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.effects.calls import Phase
@@ -76,11 +76,12 @@ class AsyncExecutor:
                 if attempt.calls.phase < Phase.ENDED:  # otherwise, its hook may be committing
                     task.cancel()
 
-    def _check_task(self, attempt: Attempt, task: asyncio.Task[None]) -> Exception | None:
+    def _check_task(self, attempt: Attempt, task: asyncio.Task[None] | None) -> Exception | None:
         """A handler can return before it, or `run`, notices that its task has been cancelled."""
-        if self._waiter.cancelled() and (sys.version_info < (3, 11) or task.cancelling()):
+        if self._waiter.cancelled() and getattr(task, "cancelling", lambda: True)():  # 3.11 has it
             attempt.client.cancellation.is_interrupted = True  # all tasks were, at once
-        return RuntimeError("the handler has cancelled itself") if _will_cancel(task) else None
+        will_cancel = getattr(task, "_must_cancel", False)  # no public method predicts that
+        return RuntimeError("the handler has cancelled its own task") if will_cancel else None
 
     def _start_tasks(self, attempts: list[Attempt]) -> None:
         for attempt in attempts:
@@ -95,7 +96,6 @@ class AsyncExecutor:
         attempt.is_pending = False
         task = self._loop.create_task(self._run_attempt(attempt))
         self._tasks[task] = attempt
-        gate_of(attempt.held).end_checks[self] = lambda: self._check_task(attempt, task)
         self._watch_limit(attempt, task)
         task.add_done_callback(self._on_task_done)
 
@@ -110,10 +110,9 @@ class AsyncExecutor:
 
     async def _run_attempt(self, attempt: Attempt) -> None:
         """End the attempt at once, because other tasks can delay a callback past the limit."""
-        handler_exit = await self._run_handler(attempt.held)
-        if not _will_cancel(asyncio.current_task()):
-            self._end(attempt, handler_exit)
-        del handler_exit  # since Python 3.12, its traceback refers to this frame
+        checks = gate_of(attempt.held).end_checks
+        checks[self] = partial(self._check_task, attempt, asyncio.current_task())
+        self._end(attempt, await self._run_handler(attempt.held))
 
     async def _run_handler(self, held: Held) -> HandlerExit:
         """Await the handler; the counterpart of `handlers.run_handler`."""
@@ -196,8 +195,3 @@ class AsyncExecutor:
     def is_busy(self) -> bool:
         """Return whether any task has yet to end."""
         return bool(self._running) and not self._loop.is_closed()
-
-
-def _will_cancel(task: object) -> bool:
-    """A task that has cancelled itself ends as cancelled. No public method predicts that."""
-    return getattr(task, "_must_cancel", False)

@@ -61,10 +61,8 @@ class ThreadExecutor:
         return thread is not None
 
     def stop(self) -> None:
-        """Set `held.lost` for the running handlers, and let the threads end after them."""
+        """Let the threads end after their handlers."""
         self._submitted.put(None)
-        for attempt in self._running.copy():
-            attempt.interrupt()
 
     def is_busy(self) -> bool:
         """Return whether a handler may still be running."""

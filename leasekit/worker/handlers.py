@@ -16,7 +16,7 @@ from leasekit.events.exceptions import describe_exception
 from leasekit.events.logger import get_logger
 from leasekit.holds.held import Held
 from leasekit.jobs.names import quoted
-from leasekit.jobs.outcomes import NO_RESULT, VerdictKind
+from leasekit.jobs.outcomes import VerdictKind
 from leasekit.jobs.values import to_result
 from leasekit.worker import exits
 from leasekit.worker.attempt import Attempt
@@ -72,8 +72,6 @@ def end_handler(attempt: Attempt, handler_exit: HandlerExit) -> None:
 
 def exit_of_value(value: object) -> HandlerExit:
     """Return the exit of a handler that returned `value`."""
-    if value is None:
-        return exits.returned(NO_RESULT)
     try:
         return exits.returned(to_result(value))
     except BaseException as error:

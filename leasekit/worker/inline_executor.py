@@ -22,7 +22,6 @@ from leasekit.holds.held import Held
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.handlers import LimitExceeded, end_handler, is_shutdown, run_handler
 from leasekit.worker.loop import Executor, Worker
-from leasekit.worker.settings import WorkerSettings
 from leasekit.worker.wakeup import Wakeup
 
 WATCH_SECONDS: Final = 0.1  # between the watchdog's checks
@@ -47,8 +46,9 @@ class InlineExecutor(Executor):
         self._watchdog = threading.Thread(target=self._watch, name="leasekit-watchdog", daemon=True)
 
     @contextmanager
-    def watching(self, settings: WorkerSettings) -> Iterator[None]:
+    def watching(self) -> Iterator[None]:
         """Run the watchdog if the worker has a limit or can handle SIGTERM."""
+        settings = self._worker.settings
         has_limit = settings.limit_seconds is not None
         with ExitStack() as cleanup:
             if has_limit and _can_use_signal():

@@ -79,7 +79,8 @@ class Executor(Protocol):
         return False
 
     def stop(self) -> None:
-        """Ask the running handlers to end. No attempt is submitted afterwards."""
+        """Called once `held.lost` is set for all handlers. No attempt is submitted afterwards."""
+        return
 
     def is_busy(self) -> bool:
         """Return whether a handler may still be running after `stop`."""
@@ -303,10 +304,8 @@ class Worker:
 
     def _wait_for_handlers(self, executor: Executor) -> None:
         """Stop the handlers, and record or requeue each job as its handler returns."""
-        self._is_stopping = True
         try:
-            if self._is_interrupted:  # the interrupting thread may not have finished
-                self.interrupt()
+            self.interrupt()
             executor.stop()
             while True:
                 is_busy = executor.is_busy()

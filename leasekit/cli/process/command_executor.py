@@ -61,11 +61,6 @@ class CommandExecutor(Executor):
         while self._running and len(self._running) == count and time.monotonic() < deadline:
             self._supervise()
 
-    def stop(self) -> None:
-        """Have the commands terminated."""
-        for attempt in self._running:
-            attempt.interrupt()
-
     def is_busy(self) -> bool:
         """Return whether any command is running."""
         return bool(self._running)
