@@ -28,7 +28,6 @@ from datetime import timedelta
 from functools import cache, partial, wraps
 from inspect import getdoc, iscoroutinefunction
 from itertools import count
-from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
 from leasekit.backends.base import Session
@@ -120,12 +119,7 @@ class _AsyncHold(Generic[_Held]):
             await self.__aexit__(type(error), error, None)
             raise
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         entered, self._entered = self._entered, None
         try:
             if entered:

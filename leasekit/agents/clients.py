@@ -120,10 +120,12 @@ class _AsyncClient(_Recorder):
         return await self._send_and_record(request, send, is_stream=stream, is_async=True)
 
 
-class _Stream:
+class _Relay:
     def __init__(self, exchange: Exchange, response: Any) -> None:
         self._exchange, self._response = exchange, response
 
+
+class _Stream(_Relay):
     def __iter__(self) -> Iterator[bytes]:
         try:
             for chunk in self._response.iter_bytes():
@@ -140,10 +142,7 @@ class _Stream:
         self._response.close()
 
 
-class _AsyncStream:
-    def __init__(self, exchange: Exchange, response: Any) -> None:
-        self._exchange, self._response = exchange, response
-
+class _AsyncStream(_Relay):
     async def __aiter__(self) -> AsyncIterator[bytes]:
         try:
             async for chunk in self._response.aiter_bytes():

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from datetime import timedelta
 from functools import partial
-from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
@@ -292,12 +291,7 @@ class HoldContextManager:
         prefix = f"published {published}, and then: " if published else ""
         return kind, prefix + self.describe_error(error)
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         leave_work(self._gate)
         if os.getpid() != self._pid:  # a forked child must leave its parent's lease alone
             if error is None:

@@ -11,7 +11,7 @@ from contextvars import copy_context
 from functools import partial
 
 from leasekit.concurrency.threads import start_with_signals_blocked
-from leasekit.effects.calls import Phase
+from leasekit.effects.calls import EndCheck
 from leasekit.holds.held import Held, gate_of
 from leasekit.worker import exits, handlers
 from leasekit.worker.attempt import Attempt
@@ -43,6 +43,9 @@ class AsyncExecutor:
     async def run(self) -> list[str]:
         """Run the worker. A cancellation takes effect only after it has released its jobs."""
         has_ended: asyncio.Future[None] = self._loop.create_future()
+        # Only `asyncio.run` and the like cancel this task. Its future shows that at once.
+        self._sentinel = asyncio.shield(has_ended)
+        sentinel_task = self._loop.create_task(asyncio.wait_for(self._sentinel, None))
         self._waiter = asyncio.shield(has_ended)
         thread = threading.Thread(
             target=self._run_worker, args=[has_ended], name="leasekit-worker", daemon=True
@@ -57,7 +60,7 @@ class AsyncExecutor:
                     await asyncio.shield(has_ended)
                 except asyncio.CancelledError:
                     self._worker.stop_at = -math.inf
-                    for task in self._tasks:
+                    for task in sentinel_task, *self._tasks:
                         task.cancel()
             raise
         except BaseException:  # the coroutine was closed, so it cannot wait
@@ -73,13 +76,18 @@ class AsyncExecutor:
             self._worker.interrupt()
             self._wakeup.set()
             for task, attempt in self._tasks.items():
-                if attempt.calls.phase < Phase.ENDED:  # otherwise, its hook may be committing
-                    task.cancel()
+                self._stop_task(attempt, task)
+
+    def _stop_task(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
+        if (delay := attempt.seconds_to_commit()) > 0:
+            self._loop.call_later(delay, self._stop_task, attempt, task)
+        elif task.cancel():
+            attempt.interrupt()
 
     def _check_task(self, attempt: Attempt, task: asyncio.Task[None] | None) -> Exception | None:
-        """A handler can return before it, or `run`, notices that its task has been cancelled."""
-        if self._waiter.cancelled() and getattr(task, "cancelling", lambda: True)():  # 3.11 has it
-            attempt.client.cancellation.is_interrupted = True  # all tasks were, at once
+        """A handler or a hook can return although its task was cancelled, before `run` notices."""
+        if self._waiter.cancelled() and self._sentinel.cancelled():
+            attempt.client.cancellation.is_interrupted = True
         will_cancel = getattr(task, "_must_cancel", False)  # no public method predicts that
         return RuntimeError("the handler has cancelled its own task") if will_cancel else None
 
@@ -110,11 +118,11 @@ class AsyncExecutor:
 
     async def _run_attempt(self, attempt: Attempt) -> None:
         """End the attempt at once, because other tasks can delay a callback past the limit."""
-        checks = gate_of(attempt.held).end_checks
-        checks[self] = partial(self._check_task, attempt, asyncio.current_task())
-        self._end(attempt, await self._run_handler(attempt.held))
+        check = partial(self._check_task, attempt, asyncio.current_task())
+        gate_of(attempt.held).end_checks[self] = check  # before the hook ends
+        self._end(attempt, await self._run_handler(attempt.held, check))
 
-    async def _run_handler(self, held: Held) -> HandlerExit:
+    async def _run_handler(self, held: Held, check: EndCheck) -> HandlerExit:
         """Await the handler; the counterpart of `handlers.run_handler`."""
         try:
             value = await self._function(held)
@@ -127,6 +135,7 @@ class AsyncExecutor:
         finally:
             gate = gate_of(held)
             gate.end()  # also if the handler never started
+            check()
             while gate.rollbacks:
                 with suppress(Exception):
                     await gate.rollbacks.pop()()

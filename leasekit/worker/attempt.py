@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import threading
 import time
@@ -193,11 +194,15 @@ class Attempt:
     # ---- Reaching a verdict
 
     def seconds_past_limit(self) -> float:
-        """Return the time since `limit` passed. A hook gets at least a `ttl` to end, and commit."""
-        seconds = self._user_code.seconds_past_limit()
-        if self.calls.phase is Phase.ENDED and self.verdict is None:
-            return min(seconds, time.monotonic() - self.calls.phase_at - self.client.ttl_ms / 1000)
-        return seconds
+        """Return the time since `limit` passed. It is negative until then, and during a commit."""
+        return min(self._user_code.seconds_past_limit(), -self.seconds_to_commit())
+
+    def seconds_to_commit(self) -> float:
+        """Return how long to leave the hook alone. It gets a `ttl` if the handler has succeeded."""
+        gate = self._gate
+        if self.calls.phase < Phase.ENDED or self.verdict or gate.has_raised or gate.find_failure():
+            return -math.inf
+        return self.calls.phase_at + self.client.ttl_ms / 1000 - time.monotonic()
 
     def _keep_failure(self) -> None:
         """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""
@@ -206,8 +211,8 @@ class Attempt:
                 self.verdict = self._judge(exits.raised(failure))
 
     def interrupt(self) -> None:
-        """Ask the handler to stop, unless it has ended. The lease is renewed until it does."""
-        if self.calls.phase < Phase.ENDED:  # otherwise, its hook may already have committed
+        """Ask the handler to stop, unless it is committing. The lease is renewed meanwhile."""
+        if self.seconds_to_commit() <= 0:
             self._keep_failure()
             self._cancellation.is_interrupted = True
             self.calls.advance(Phase.STOPPING)
@@ -241,8 +246,7 @@ class Attempt:
         """Note that `limit` has passed, and return whether the handler is still running."""
         self._keep_failure()
         with self._verdict_lock:
-            is_extended = self.calls.phase is Phase.ENDED and self.seconds_past_limit() < 0
-            if self.exit is None and not is_extended:
+            if self.exit is None and self.seconds_to_commit() <= 0:
                 self.verdict = self.verdict or self._judge(None)
                 self._user_code.expire()
             return self.exit is None

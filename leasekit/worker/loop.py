@@ -150,7 +150,6 @@ class Worker:
         self._setup_failures = 0
         self._check_access_at_ms = 0
         self._is_stopping = False
-        self._is_interrupted = False
 
     # ---- The main loop
 
@@ -178,7 +177,7 @@ class Worker:
 
     def interrupt(self) -> None:
         """Stop, and set `held.lost` now. A running job is requeued when its handler returns."""
-        self._is_interrupted = self._is_stopping = True
+        self._is_stopping = True
         for attempt in self._running.copy():
             attempt.interrupt()
 
@@ -232,6 +231,8 @@ class Worker:
 
     def _check_running(self) -> None:
         """Do what cannot wait until a handler returns, because it may never do so."""
+        if self._is_stopping:  # a hook may have used up its time to commit
+            self.interrupt()
         for attempt in self._running:
             if attempt.seconds_past_limit() >= self.stop_seconds and attempt.time_out():
                 attempt.failure_note = ", and its handler has not returned"
@@ -281,7 +282,7 @@ class Worker:
             self._count_final(job)
             self.reporter.event(final_event(job), describe_final(job))
         for attempt in attempts:
-            if self._is_interrupted:
+            if self._is_stopping:
                 raise _Stopped
             attempt.start()
             if attempt.exit is None:

@@ -61,7 +61,6 @@ class _Listener:
     def __init__(self, worker: Worker) -> None:
         self.was_signalled = False
         self._worker = worker
-        self._has_grace = worker.settings.grace_seconds is not None
         self._grace_seconds = min(worker.settings.grace_seconds or 0.0, threading.TIMEOUT_MAX)
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # `put` is safe in a signal handler
         self._closed = Wakeup()
@@ -74,7 +73,7 @@ class _Listener:
     def notify(self) -> None:
         if not self.was_signalled:  # some supervisors signal both the process and its group
             self.was_signalled = True
-            if self._has_grace:
+            if self._worker.settings.grace_seconds is not None:
                 self._worker.stop_at = time.monotonic() + self._grace_seconds
             self._wakeups.put(None)
 

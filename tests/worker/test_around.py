@@ -316,25 +316,62 @@ class AsyncAroundTest(AroundTest):
         self.run_worker(lambda held: None, around, limit=0.5, ttl=2)
         self.assertEqual(self.endings, [asyncio.CancelledError])
 
-    def test_cancelled_worker_lets_a_hook_finish_its_commit(self):
+    def cancel_worker_in_hook(self, commit, handler=succeed, **options):
+        """Cancel the worker when its handler has ended, and then await `commit(held, worker)`."""
+
         @asynccontextmanager
         async def around(held):
-            yield
-            workers[0].cancel()
-            await asyncio.sleep(0.01)
-            self.endings.append(held.lost.is_set())
+            try:
+                yield
+            finally:
+                workers[0].cancel()
+                await commit(held, *workers)
 
-        async def handler(held):
-            pass
+        async def call(held):
+            handler(held)
 
         async def main():
-            workers.append(asyncio.create_task(coroutines.work(handler, around=around)))
+            workers.append(asyncio.create_task(coroutines.work(call, around=around, **options)))
             await asyncio.wait(workers)
 
         workers = []
         add("job")
         asyncio.run(main())
+
+    def test_cancelled_worker_lets_a_hook_finish_its_commit(self):
+        async def commit(held, worker):
+            await asyncio.sleep(0.01)
+            self.endings.append(held.lost.is_set())
+
+        self.cancel_worker_in_hook(commit)
         self.assertEqual((self.endings, self.jobs()), ([False], [("job", "done", 1)]))
+
+    def test_second_cancellation_requeues_the_job_even_if_the_hook_suppresses_it(self):
+        async def commit(held, worker):
+            await asyncio.sleep(0.01)
+            worker.cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(TIMEOUT_SECONDS)
+
+        self.cancel_worker_in_hook(commit)
+        self.assertEqual(self.jobs(), [("job", "open", 0)])
+
+    @slow
+    def test_cancelled_worker_waits_only_a_ttl_for_a_commit(self):
+        async def commit(held, worker):
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(TIMEOUT_SECONDS)
+                self.endings.append("commit")
+
+        self.cancel_worker_in_hook(commit, ttl=1)
+        self.assertEqual((self.endings, self.jobs()), ([], [("job", "open", 0)]))
+
+    def test_failure_does_not_count_if_the_worker_stops_before_the_hook_has_ended(self):
+        async def roll_back(held, worker):
+            await asyncio.sleep(0.1)
+
+        self.cancel_worker_in_hook(roll_back, lambda held: 1 / 0)
+        self.assertEqual(self.jobs(), [("job", "open", 0)])
 
     def test_hook_rolls_back_a_handler_that_has_cancelled_its_own_task(self):
         add("job")

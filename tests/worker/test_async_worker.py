@@ -4,7 +4,6 @@ import asyncio
 import gc
 import os
 import sqlite3
-import sys
 import threading
 import unittest
 from contextlib import suppress
@@ -290,14 +289,14 @@ class ShutdownTest(AsyncWorkerTestCase):
                     await asyncio.sleep(TIMEOUT_SECONDS)
 
             worker = asyncio.create_task(work(handler))
-            for task in await tasks.get(), worker:  # `asyncio.run` cancels in any order
+            first = await tasks.get()  # `asyncio.run` cancels all tasks, in any order
+            for task in first, *asyncio.all_tasks() - {first, asyncio.current_task()}:
                 task.cancel()
             await asyncio.wait([worker])
 
         asyncio.run(main())
         self.assert_all_requeued()
 
-    @unittest.skipIf(sys.version_info < (3, 11), "requires Task.cancelling")
     def test_handler_that_cancels_its_worker_and_returns_completes_its_job(self):
         add("a")
 

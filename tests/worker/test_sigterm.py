@@ -185,6 +185,23 @@ def transaction(held):
                 )
                 self.assertEqual(self.jobs("state, attempts"), [("open", 0)] * 2)
 
+    def test_hook_is_told_to_stop_a_ttl_after_its_handler_has_returned(self):
+        add("a")
+        setup = """
+from contextlib import contextmanager
+@contextmanager
+def stuck(held):
+    yield
+    handler(held)
+"""
+        for slots in 1, 2:
+            call = f"work(lambda held: None, around=stuck, ttl=1, grace=0, concurrency={slots})"
+            process = self.start(setup + call, 1)
+            process.terminate()
+            self.assertEqual(
+                (self.end(process), self.jobs()), ((143, ["lost"]), [("a", "open", 0)])
+            )
+
     def test_attempt_is_not_counted_if_the_stopping_worker_is_killed(self):
         add("a")
         for call in (
