@@ -42,11 +42,8 @@ def walk_exceptions(
         if isinstance(each, BaseException) and id(each) not in seen:
             seen.add(id(each))
             yield each
-            pending += (
-                each.__cause__,
-                each.__context__ if includes_caught else None,
-                *list_members(each),
-            )
+            caught = each.__context__ if includes_caught else None
+            pending += each.__cause__, caught, *list_members(each)
 
 
 def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:

@@ -84,10 +84,7 @@ def _parse_candidate(row: Row, queue: str) -> Candidate:
 
 
 def claim_batch(
-    changes: Changes,
-    candidates: list[Candidate],
-    request: ClaimRequest,
-    started_ms: int,
+    changes: Changes, candidates: list[Candidate], request: ClaimRequest, started_ms: int
 ) -> tuple[list[Claim], list[JobRecord], int]:
     """Claim a batch of jobs. Also return those given up, and the number skipped."""
     now = changes.now

@@ -10,12 +10,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import Final, Literal, NamedTuple
 
-from leasekit.events.model import (
-    OUTPUT_TAKEN_DETAIL,
-    EndingKind,
-    NewEvent,
-    describe_rejection,
-)
+from leasekit.events.model import OUTPUT_TAKEN_DETAIL, EndingKind, NewEvent, describe_rejection
 from leasekit.jobs import blocked, transitions
 from leasekit.jobs.events import FINAL_KINDS, describe_revival, final_event
 from leasekit.jobs.outcomes import Verdict, VerdictKind

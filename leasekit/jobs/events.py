@@ -6,12 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from leasekit.backends.base import worker_id
-from leasekit.events.model import (
-    REOPENED_DETAIL,
-    JobKind,
-    NewEvent,
-    start_event,
-)
+from leasekit.events.model import REOPENED_DETAIL, JobKind, NewEvent, start_event
 from leasekit.jobs.transitions import AttemptState, JobRecord
 from leases import LeaseRow
 

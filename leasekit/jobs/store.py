@@ -294,10 +294,7 @@ class JobStore:
             forgotten[:] = (name for (name,) in rows)
 
         worker = worker_id()
-        steps = [
-            sql.MARK_COMPLETED_IN_RANGE if deadlines_ms else sql.MARK_FINISHED,
-            *sql.FORGET,
-        ]
+        steps = [sql.MARK_COMPLETED_IN_RANGE if deadlines_ms else sql.MARK_FINISHED, *sql.FORGET]
         if self._recorder.is_enabled:
             steps.append(sql.RECORD_FORGOTTEN)
         earliest, latest = deadlines_ms or (None, None)
@@ -370,8 +367,7 @@ class JobStore:
         return [name for (name,) in rows]
 
     def _select(self, template: str, **parameters: str | int | None) -> list[Row]:
-        (rows,) = self.session.read((template, parameters)).results
-        return rows
+        return self.session.read((template, parameters)).results[0]
 
 
 @cache

@@ -137,15 +137,11 @@ class DetailsReader:
                 raise
             self._has_history = False  # this role may not read it
             return Details()
-        first_error, last_error, outcome = map(_parse_first, singles)
+        first_error, last_error, outcome = (next(map(parse_event, rows), None) for rows in singles)
         history = tuple(map(parse_event, reversed(recent)))
         return Details(
             first_error=first_error, last_error=last_error, outcome=outcome, history=history
         )
-
-
-def _parse_first(rows: Iterable[Row]) -> Event | None:
-    return next(map(parse_event, rows), None)
 
 
 def _parse_steps(rows: Iterable[Row]) -> tuple[StepStatus, ...]:

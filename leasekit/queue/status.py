@@ -245,10 +245,7 @@ class Report:
 
 
 def status(
-    *names: str,
-    done: bool = False,
-    queue: str | None = None,
-    db: DatabaseArgument = None,
+    *names: str, done: bool = False, queue: str | None = None, db: DatabaseArgument = None
 ) -> Status:
     """Return a snapshot of the jobs and of other held leases, without modifying the database.
 

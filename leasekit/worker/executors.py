@@ -75,18 +75,14 @@ class ThreadExecutor:
 
     def _serve(self) -> None:
         try:
-            self._run_handlers()
+            while attempt := self._submitted.get():
+                self._running[attempt] = threading.current_thread()
+                run = self._context.copy().run
+                end_handler(attempt, run(run_handler, self._function, attempt.held))
+                if self._running.pop(attempt, None) is None:  # `detach` came first
+                    return
+                del attempt, run  # an idle thread must not keep a payload or a traceback alive
+                self._ended.set()
+            self._submitted.put(None)  # for the next thread
         finally:
             django_connections.close_all()
-
-    def _run_handlers(self) -> None:
-        while attempt := self._submitted.get():
-            self._running[attempt] = threading.current_thread()
-            end_handler(
-                attempt, self._context.copy().run(run_handler, self._function, attempt.held)
-            )
-            if self._running.pop(attempt, None) is None:  # `detach` came first
-                return
-            del attempt  # an idle thread must not keep a payload or a traceback alive
-            self._ended.set()
-        self._submitted.put(None)  # for the next thread

@@ -143,35 +143,30 @@ def _list_repairs(
         lacks_result = step.state == "done" and step.error is not None
         if lacks_result and job.state == "given up" and not step.repeat:
             can_retry &= not has_failed_without_result(job, step.step, step.error or "")
+        target = [job.name, step.step]
+        resolve = partial(format_command, "resolve", target, "--attempt", str(step.attempt), db=db)
         if step.owed:
-            resolve = partial(
-                format_command, "resolve", [job.name, step.step], "--attempt", str(step.attempt)
-            )
             yield (
                 f"step {step.step!r} is owed, because the work has ended without its call",
-                [(advice, resolve(option, db=db)) for option, advice in OWED_ADVICE.items()],
+                [(advice, resolve(option)) for option, advice in OWED_ADVICE.items()],
             )
         elif is_open or lacks_result:
             problem = "has an unknown outcome" if is_open else "took effect, but has no result"
             suggestions = suggest_resolve([job.name], step.step, step.attempt, db, is_open=is_open)
             yield f"step {step.step!r} {problem}", suggestions
         elif step.conflict and step.state == "done":
-            accept = "--attempt", str(step.attempt), "--accept"
-            command = format_command("resolve", [job.name, step.step], *accept, db=db)
             if step.reply:
                 problem, advice = "has a reply that does not fit", "to continue as the reason says"
             else:
                 problem = "was called with other arguments"
                 advice = "to continue with its recorded result, without another call"
-            yield f"step {step.step!r} {problem}", [(advice, command)]
+            yield f"step {step.step!r} {problem}", [(advice, resolve("--accept"))]
         elif step.discardable and job.state != "waiting":
-            again = "--attempt", str(step.attempt), "--again"
-            command = format_command("resolve", [job.name, step.step], *again, db=db)
+            command = resolve("--again")
             advice = "if the agent has rejected it, to discard it and ask the model again"
             yield f"no tool has acted on the reply of step {step.step!r}", [(advice, command)]
         elif step.supplied:
-            options = "--attempt", str(step.attempt), "--done", json.dumps(step.result)
-            command = format_command("resolve", [job.name, step.step], *options, db=db)
+            command = resolve("--done", json.dumps(step.result))
             yield f"to correct the result of step {step.step!r}, edit and run:", [("", command)]
     if can_retry:
         yield "to run it again:", [("", format_command("retry", [job.name], db=db))]

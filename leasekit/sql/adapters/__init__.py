@@ -31,14 +31,11 @@ def adapt(connection: object, *, is_async: bool) -> Adapter:
 def _find_adapter(connection: Any) -> Adapter | None:
     if isinstance(connection, sqlite3.Connection):
         return SQLiteAdapter(connection)
-    if _is_instance(connection, "psycopg", "Connection"):
-        from leasekit.sql.adapters.for_psycopg import PsycopgAdapter
+    is_async = _is_instance(connection, "psycopg", "AsyncConnection")
+    if is_async or _is_instance(connection, "psycopg", "Connection"):
+        from leasekit.sql.adapters.for_psycopg import AsyncPsycopgAdapter, PsycopgAdapter
 
-        return PsycopgAdapter(connection)
-    if _is_instance(connection, "psycopg", "AsyncConnection"):
-        from leasekit.sql.adapters.for_psycopg import AsyncPsycopgAdapter
-
-        return AsyncPsycopgAdapter(connection)
+        return AsyncPsycopgAdapter(connection) if is_async else PsycopgAdapter(connection)
     if _is_instance(connection, "django.utils.connection", "ConnectionProxy") or _is_instance(
         connection, "django.db.backends.base.base", "BaseDatabaseWrapper"
     ):
