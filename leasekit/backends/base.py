@@ -20,6 +20,7 @@ from leases import Leases, Sink
 BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
 FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
 MAX_BATCH_BYTES: Final = 1024 * 1024  # of payloads or results; the one that reaches it is the last
+LIBPQ_IN_ERROR: Final = 3  # PQTRANS_INERROR
 QUEUE_TABLE: Final = "leases_queue"
 OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.jobs.schema`
 

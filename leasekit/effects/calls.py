@@ -191,6 +191,7 @@ class Calls:
         active: The calls that have not ended, in the order of their creation.
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
+        has_returned: Whether the user's code has returned, and the wait for its calls is over.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_failed_call: Whether any call has raised an exception or was cancelled.
         has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
@@ -208,7 +209,7 @@ class Calls:
         self.decision: Exception | None = None
         self.failure: Exception | None = None
         self.unfinished: Exception | None = None
-        self.has_failed_call = self.has_async_tools = False
+        self.has_returned = self.has_failed_call = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
         self.started_at = self.phase_at = time.monotonic()
         self.limit_at = math.inf

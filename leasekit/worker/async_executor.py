@@ -10,6 +10,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 
+from leasekit.concurrency.tasks import wait_despite_cancellation
 from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.effects.calls import EndCheck
 from leasekit.holds.held import Held, gate_of
@@ -45,7 +46,7 @@ class AsyncExecutor:
         has_ended: asyncio.Future[None] = self._loop.create_future()
         # Only `asyncio.run` and the like cancel this task. Its future shows that at once.
         self._sentinel = asyncio.shield(has_ended)
-        sentinel_task = self._loop.create_task(asyncio.wait_for(self._sentinel, None))
+        self._sentinel_task = self._loop.create_task(asyncio.wait_for(self._sentinel, None))
         self._waiter = asyncio.shield(has_ended)
         thread = threading.Thread(
             target=self._run_worker, args=[has_ended], name="leasekit-worker", daemon=True
@@ -55,13 +56,7 @@ class AsyncExecutor:
             await self._waiter
         except asyncio.CancelledError:
             self._cancel()
-            while not has_ended.done():
-                try:
-                    await asyncio.shield(has_ended)
-                except asyncio.CancelledError:
-                    self._worker.stop_at = -math.inf
-                    for task in sentinel_task, *self._tasks:
-                        task.cancel()
+            await wait_despite_cancellation(has_ended, self._cancel_again)
             raise
         except BaseException:  # the coroutine was closed, so it cannot wait
             self._worker.stop()
@@ -73,10 +68,16 @@ class AsyncExecutor:
     def _cancel(self) -> None:
         if not self._is_stopping:
             self._is_stopping = True
-            self._worker.interrupt()
+            self._worker.stop()
             self._wakeup.set()
             for task, attempt in self._tasks.items():
                 self._stop_task(attempt, task)
+
+    def _cancel_again(self) -> None:
+        self._worker.stop_at = -math.inf
+        for task, attempt in self._tasks.items():
+            if attempt.seconds_to_commit() <= 0:  # an AnyIO scope always cancels again
+                task.cancel()
 
     def _stop_task(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
         if (delay := attempt.seconds_to_commit()) > 0:

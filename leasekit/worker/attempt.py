@@ -199,8 +199,7 @@ class Attempt:
 
     def seconds_to_commit(self) -> float:
         """Return how long to leave the hook alone. It gets a `ttl` if the handler has succeeded."""
-        gate = self._gate
-        if self.calls.phase < Phase.ENDED or self.verdict or gate.has_raised or gate.find_failure():
+        if not self.calls.has_returned or self._gate.find_failure():
             return -math.inf
         return self.calls.phase_at + self.client.ttl_ms / 1000 - time.monotonic()
 

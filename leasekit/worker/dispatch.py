@@ -104,6 +104,7 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         stack = ExitStack()
         try:
             stack.enter_context(hook(held))
+            gate_of(held).end_checks[stack] = django_connections.CommitWatch().check
             value = call_handler(held)
             stack.__exit__(*run_synchronously(_exit_arguments(held, is_async=False)))
         except BaseException:

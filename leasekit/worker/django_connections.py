@@ -1,4 +1,4 @@
-"""Do for Django's connections between jobs what Django does between requests.
+"""Clean up Django's connections between jobs, as Django does between requests, and check commits.
 
 `django.db.close_old_connections` is not enough. It hands the next job a connection that the server
 has dropped, and it closes connections that the caller of `work` is using, as in a `TestCase`.
@@ -11,8 +11,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
+
+from leasekit.backends.base import LIBPQ_IN_ERROR
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import Task
@@ -72,6 +75,39 @@ class SharedDjangoConnections:
     async def _close_broken(self) -> None:
         with suppress(RuntimeError):  # the thread has ended
             await import_module("asgiref.sync").sync_to_async(_close_broken)()
+
+
+class CommitWatch:
+    """Notices an error that keeps a hook's transaction from committing. Django would not report it.
+
+    It sets the same flag for `set_rollback`, so this class observes that method until `check`.
+    """
+
+    def __init__(self) -> None:
+        self._wants_rollback: dict[Any, bool] = {}  # by connection
+        for wrapper in list_wrappers():
+            if wrapper.in_atomic_block:
+                self._wants_rollback[wrapper] = wrapper.needs_rollback
+                wrapper.set_rollback = partial(self._request, wrapper, len(wrapper.savepoint_ids))
+
+    def _request(self, wrapper: Any, depth: int, rollback: bool) -> None:
+        type(wrapper).set_rollback(wrapper, rollback)
+        if not any(wrapper.savepoint_ids[depth:]):  # otherwise, it affects only a savepoint
+            self._wants_rollback[wrapper] = rollback
+
+    def check(self) -> Exception | None:
+        """Return an exception if a transaction of this thread has failed. Call this once."""
+        for wrapper in self._wants_rollback:
+            vars(wrapper).pop("set_rollback", None)
+        for wrapper in list_wrappers():
+            status = getattr(getattr(wrapper.connection, "info", None), "transaction_status", None)
+            is_marked = wrapper.in_atomic_block and wrapper.needs_rollback
+            if (is_marked or status == LIBPQ_IN_ERROR) and not self._wants_rollback.get(wrapper):
+                return RuntimeError(
+                    f"the transaction on Django's database {wrapper.alias!r} cannot commit: the "
+                    "handler closed the connection or caught an error outside a nested atomic block"
+                )
+        return None
 
 
 def _close_broken() -> None:

@@ -29,6 +29,11 @@ JSON_TYPES: Final = dict, list, str, int, float, bool
 COROUTINE_ADVICE: Final = (
     "await it in an `async def` handler, and pass that to leasekit.coroutines.work"
 )
+RETURNED_LATE: Final = (
+    "its handler returned after it was told to stop and may not have finished; "
+    "set grace to the time that running jobs need after SIGTERM"
+)
+HOOK_INTERRUPTED: Final = "it was interrupted after its handler returned; a hook may have committed"
 
 
 class LimitExceeded(SystemExit):
@@ -61,13 +66,11 @@ def run_handler(function: Callable[[Held], object], held: Held) -> HandlerExit:
 
 def end_handler(attempt: Attempt, handler_exit: HandlerExit) -> None:
     """Pass a handler's exit to its attempt, and warn if a shutdown discards its result."""
-    has_returned = handler_exit.verdict.kind is VerdictKind.SUCCEEDED
-    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and has_returned:
-        get_logger().warning(
-            "%s will run again, because its handler returned after it was told to stop and may "
-            "not have finished; set grace to the time that running jobs need after SIGTERM",
-            quoted(attempt.name),
-        )
+    verdict, error, _ = handler_exit
+    has_result = attempt.calls.has_returned and not isinstance(error, Exception)
+    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and has_result:
+        reason = RETURNED_LATE if verdict.kind is VerdictKind.SUCCEEDED else HOOK_INTERRUPTED
+        get_logger().warning("%s will run again, because %s", quoted(attempt.name), reason)
 
 
 def exit_of_value(value: object) -> HandlerExit:

@@ -244,6 +244,18 @@ class AroundTest(QueueTestCase):
         self.run_worker(lambda held: held.lost.set(), self.transaction)
         self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
 
+    def test_interrupted_commit_requeues_the_job_with_a_warning(self):
+        @contextmanager
+        def around(held):
+            yield
+            raise KeyboardInterrupt
+
+        add("job")
+        with self.assertLogs("leasekit", "WARNING") as logs, self.assertRaises(KeyboardInterrupt):
+            self.run_worker(lambda held: None, around)
+        self.assertRegex(" ".join(logs.output), "'job' will run again.*may have committed")
+        self.assertEqual(self.jobs(), [("job", "open", 0)])
+
     def test_hook_that_is_not_callable_is_refused_before_any_job(self):
         add("job")
         self.assertRaises(TypeError, self.run_worker, print, suppress(OSError))
@@ -340,20 +352,49 @@ class AsyncAroundTest(AroundTest):
 
     def test_cancelled_worker_lets_a_hook_finish_its_commit(self):
         async def commit(held, worker):
+            for _ in range(3):  # as an AnyIO scope does
+                await asyncio.sleep(0.01)
+                worker.cancel()
             await asyncio.sleep(0.01)
             self.endings.append(held.lost.is_set())
 
         self.cancel_worker_in_hook(commit)
         self.assertEqual((self.endings, self.jobs()), ([False], [("job", "done", 1)]))
 
-    def test_second_cancellation_requeues_the_job_even_if_the_hook_suppresses_it(self):
-        async def commit(held, worker):
-            await asyncio.sleep(0.01)
-            worker.cancel()
-            with suppress(asyncio.CancelledError):
-                await asyncio.sleep(TIMEOUT_SECONDS)
+    def test_second_cancellation_ends_the_rollback_of_a_handler_that_has_returned(self):
+        async def roll_back(held, worker):
+            for _ in range(10):
+                await asyncio.sleep(0.01)
+                worker.cancel()
+                self.endings.append("waited")
 
-        self.cancel_worker_in_hook(commit)
+        async def send(key):
+            pass
+
+        calls = []
+        self.cancel_worker_in_hook(roll_back, lambda held: calls.append(held.effect("mail", send)))
+        calls.pop().close()
+        self.assertLess(len(self.endings), 10)
+
+    def test_end_of_the_event_loop_requeues_a_committing_job_with_a_warning(self):
+        @asynccontextmanager
+        async def around(held):
+            yield
+            is_committing.set()
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+        async def handler(held):
+            pass
+
+        async def main():
+            workers.append(asyncio.create_task(coroutines.work(handler, around=around)))
+            await is_committing.wait()
+
+        is_committing, workers = asyncio.Event(), []
+        add("job")
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            asyncio.run(main())
+        self.assertRegex(" ".join(logs.output), "'job' will run again.*may have committed")
         self.assertEqual(self.jobs(), [("job", "open", 0)])
 
     @slow

@@ -8,13 +8,12 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 
-from leasekit.backends.base import Dialect, Parameters, Row
+from leasekit.backends.base import LIBPQ_IN_ERROR, Dialect, Parameters, Row
 
 ENGINES: Final = "sqlite", "postgresql"
 MIN_SQLITE_VERSION: Final = 3, 35  # for RETURNING
 COLON_PARAMETERS: Final = Dialect(parameter_format=":{}")
 PERCENT_PARAMETERS: Final = Dialect(parameter_format="%({})s")
-LIBPQ_IN_ERROR: Final = 3  # PQTRANS_INERROR
 LIBPQ_IN_TRANSACTION: Final = 2, LIBPQ_IN_ERROR  # the first is PQTRANS_INTRANS
 GET_TRANSACTION_ID: Final = "SELECT txid_current_if_assigned()"
 

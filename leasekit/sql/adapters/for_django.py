@@ -8,10 +8,9 @@ from typing import TypeVar
 from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from leasekit.backends.base import Parameters, Row
+from leasekit.backends.base import LIBPQ_IN_ERROR, Parameters, Row
 from leasekit.sql.adapters.base import (
     GET_TRANSACTION_ID,
-    LIBPQ_IN_ERROR,
     PERCENT_PARAMETERS,
     Adapter,
     DriverConnection,

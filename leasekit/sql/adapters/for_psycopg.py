@@ -13,10 +13,9 @@ import psycopg
 from psycopg.pq.abc import PGconn
 from psycopg.rows import tuple_row
 
-from leasekit.backends.base import Parameters, Row
+from leasekit.backends.base import LIBPQ_IN_ERROR, Parameters, Row
 from leasekit.sql.adapters.base import (
     GET_TRANSACTION_ID,
-    LIBPQ_IN_ERROR,
     LIBPQ_IN_TRANSACTION,
     PERCENT_PARAMETERS,
     Adapter,

@@ -1,15 +1,16 @@
-"""Test that a worker cleans up Django's connections between jobs.
+"""Test that a worker cleans up Django's connections between jobs, and checks a hook's.
 
 python3 -m unittest tests.integration.drivers.test_django_worker
 """
 
 import asyncio
 import threading
+from contextlib import contextmanager, suppress
 
 from asgiref.sync import sync_to_async
-from django.db import connections
+from django.db import DatabaseError, connections, transaction
 
-from leasekit import add, coroutines, result, sql
+from leasekit import add, coroutines, result, sql, status
 from tests.integration.support.applications import DjangoApplication, PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -113,3 +114,67 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
 
         self.configure()
         self.assertEqual(self.work(handler, attempts=1), [*NAMES])
+
+    def work_in_transaction(self, end):
+        """Write a row for each job, call `end(name)`, and return the jobs that were given up."""
+
+        def handler(held):
+            self.django.insert(held.name)
+            end(held.name)
+
+        return self.work(handler, around=lambda held: self.django.begin(), attempts=1)
+
+    def catch_error(self, **options):
+        with suppress(ValueError), transaction.atomic(self.django.alias, **options):
+            raise ValueError
+
+    def test_job_fails_if_a_caught_error_keeps_its_hook_from_committing(self):
+        def end(name):
+            if name == "a":
+                self.catch_error(savepoint=False)  # as in `bulk_create`
+            elif name == "b":
+                with suppress(DatabaseError):
+                    self.django.execute("SELECT 1 / 0")
+            else:
+                self.django.connection.close()
+
+        self.configure()
+        self.assertEqual((self.work_in_transaction(end), self.items()), ([*NAMES], []))
+        for job in status().jobs:
+            self.assertIn("nested atomic block", job.reason)
+
+    def test_hook_commits_after_an_error_in_a_savepoint(self):
+        self.configure()
+        self.assertEqual(self.work_in_transaction(lambda name: self.catch_error()), [])
+        self.assertEqual(self.items(), [*NAMES])
+
+    def test_handler_can_ask_for_the_rollback_of_its_hook(self):
+        def end(name):
+            if name == "a":
+                transaction.set_rollback(True, self.django.alias)
+            elif name == "b":
+                with self.django.begin():  # this request does not excuse a later error
+                    transaction.set_rollback(True, self.django.alias)
+                self.catch_error(savepoint=False)
+
+        self.configure()
+        self.assertEqual((self.work_in_transaction(end), self.items()), (["b"], ["c"]))
+        self.assertNotIn("set_rollback", vars(self.django.connection))
+
+    def test_job_fails_if_a_caught_error_keeps_a_manual_transaction_from_committing(self):
+        @contextmanager
+        def around(held):
+            try:
+                yield
+                self.django.connection.commit()
+            finally:
+                self.django.connection.rollback()
+
+        def handler(held):
+            self.django.insert(held.name)
+            with suppress(DatabaseError):
+                self.django.execute(f"SELECT 1 / {NAMES.index(held.name)}")
+
+        self.configure(AUTOCOMMIT=False)
+        self.assertEqual(self.work(handler, around=around, attempts=1), ["a"])
+        self.assertEqual(self.items(), ["b", "c"])
