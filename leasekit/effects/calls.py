@@ -191,15 +191,14 @@ class Calls:
         active: The calls that have not ended, in the order of their creation.
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
-        has_returned: Whether the user's code has returned, and the wait for its calls is over.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_failed_call: Whether any call has raised an exception or was cancelled.
         has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
             used an asynchronous client that records a model.
         shared_tools: Its use of each tool of `leasekit.agents`, until it has ended.
         started_at: When the work began.
-        phase_at: When it entered its phase.
         limit_at: When `limit` passes.
+        committing_since: When a hook was told of the success. Until then, it is minus infinity.
         stop_at: Returns when the worker's grace period ends, or infinity if none is running.
     """
 
@@ -209,10 +208,10 @@ class Calls:
         self.decision: Exception | None = None
         self.failure: Exception | None = None
         self.unfinished: Exception | None = None
-        self.has_returned = self.has_failed_call = self.has_async_tools = False
+        self.has_failed_call = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
-        self.started_at = self.phase_at = time.monotonic()
-        self.limit_at = math.inf
+        self.started_at = time.monotonic()
+        self.limit_at, self.committing_since = math.inf, -math.inf
         self.stop_at: Callable[[], float] = lambda: math.inf
         self._ttl_seconds = ttl_seconds
         self._lock = threading.Lock()
@@ -220,8 +219,7 @@ class Calls:
     def advance(self, phase: Phase) -> None:
         """Enter a phase, unless the work is past it."""
         with self._lock:
-            if phase > self.phase:
-                self.phase_at, self.phase = time.monotonic(), phase
+            self.phase = max(self.phase, phase)
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
         """Make `error` the outcome of the work, unless the work has already failed."""

@@ -162,8 +162,7 @@ class Departures:
             gate.end_checks[self] = partial(self._check_at_end, gate, call)
 
     def _check_at_end(self, gate: WriteGate, call: Call) -> None:
-        has_failed = not gate.calls.has_returned or bool(gate.find_failure())
-        skipped = self._list_skipped()
+        has_failed, skipped = bool(gate.has_raised or gate.find_failure()), self._list_skipped()
         if step := self._find_ended_early(skipped, has_failed=has_failed):
             _note_conflict_before_ending(gate, call._replace(step=step))
             gate.calls.decide(departure_error(ENDED_EARLY))

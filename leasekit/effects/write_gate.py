@@ -38,6 +38,7 @@ class WriteGate:
         pid: The process that holds the lease.
         outer_context: That of the code around the work.
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
+        has_raised: Whether the user's code has ended with an exception.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
         failure_watchers: Each gets the exception with which the user's code ends, if there is one.
@@ -75,13 +76,14 @@ class WriteGate:
         self.database_waits = Waits()
         self.lock_waits = Waits()
         self.report_blockage: Callable[[Blockage | None], None] = lambda blockage: None
+        self.has_raised = False
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
         """Wait for the calls in flight, and then `end`. Suspend only if `is_async`.
 
         `error` is what the user's code raised, if anything.
         """
-        calls = self.calls
+        calls, self.has_raised = self.calls, error is not None
         try:
             calls.close(Phase.WAITING)
             while self.failure_watchers:
@@ -99,7 +101,6 @@ class WriteGate:
                         await call_wait.wait_async(calls)
                     else:
                         call_wait.wait(calls)
-            calls.has_returned = error is None
         finally:
             self.end()
 

@@ -60,9 +60,7 @@ class Event(_EventFields):
 
 
 def history(
-    *names: str,
-    since: float | timedelta | datetime | None = None,
-    db: DatabaseArgument = None,
+    *names: str, since: float | timedelta | datetime | None = None, db: DatabaseArgument = None
 ) -> list[Event]:
     """Return what happened to jobs, holds and edits, without modifying the database.
 

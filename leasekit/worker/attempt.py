@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import math
 import os
 import threading
 import time
@@ -199,9 +198,7 @@ class Attempt:
 
     def seconds_to_commit(self) -> float:
         """Return how long to leave the hook alone. It gets a `ttl` if the handler has succeeded."""
-        if not self.calls.has_returned or self._gate.find_failure():
-            return -math.inf
-        return self.calls.phase_at + self.client.ttl_ms / 1000 - time.monotonic()
+        return self.calls.committing_since + self.client.ttl_ms / 1000 - time.monotonic()
 
     def _keep_failure(self) -> None:
         """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""

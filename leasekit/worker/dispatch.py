@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import (
     AbstractAsyncContextManager,
@@ -81,8 +82,10 @@ async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]
     if (may_have_expired or may_have_intent) and not gate.find_failure():
         with suppress(*DATABASE_ERRORS, OSError):  # the worker keeps the result during an outage
             await gate.call_database(look_for_failure, is_async=is_async)
-    error = gate.find_failure()
-    return (type(error), error, error.__traceback__) if error else (None, None, None)
+    if error := gate.find_failure():
+        return type(error), error, error.__traceback__
+    calls.committing_since = time.monotonic()
+    return None, None, None
 
 
 def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
@@ -104,7 +107,9 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         stack = ExitStack()
         try:
             stack.enter_context(hook(held))
-            gate_of(held).end_checks[stack] = django_connections.CommitWatch().check
+            for wrapper in django_connections.list_wrappers():
+                if wrapper.in_atomic_block and "set_rollback" not in vars(wrapper):  # not watched
+                    gate_of(held).end_checks[wrapper] = django_connections.watch_writes(wrapper)
             value = call_handler(held)
             stack.__exit__(*run_synchronously(_exit_arguments(held, is_async=False)))
         except BaseException:

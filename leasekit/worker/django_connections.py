@@ -11,7 +11,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
@@ -21,6 +20,11 @@ if TYPE_CHECKING:  # slow to import
     from asyncio import Task
 
 MAX_CHECK_SECONDS: Final = 0.01
+NOT_WRITES: Final = "SELECT", "SET", "SAVEPOINT", "RELEASE", "ROLLBACK"
+CANNOT_COMMIT: Final = (
+    "Django cannot commit the handler's writes, because the handler closed the connection "
+    "or caught an error outside a nested atomic block"
+)
 
 
 def _is_in_use() -> bool:
@@ -77,37 +81,35 @@ class SharedDjangoConnections:
             await import_module("asgiref.sync").sync_to_async(_close_broken)()
 
 
-class CommitWatch:
-    """Notices an error that keeps a hook's transaction from committing. Django would not report it.
+def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
+    """Return a check of whether the open `atomic` block will discard the writes that follow.
 
-    It sets the same flag for `set_rollback`, so this class observes that method until `check`.
+    Django does that in silence after an error, and sets the same flag for `set_rollback`.
     """
+    depth, has_writes = len(wrapper.savepoint_ids), False
 
-    def __init__(self) -> None:
-        self._wants_rollback: dict[Any, bool] = {}  # by connection
-        for wrapper in list_wrappers():
-            if wrapper.in_atomic_block:
-                self._wants_rollback[wrapper] = wrapper.needs_rollback
-                wrapper.set_rollback = partial(self._request, wrapper, len(wrapper.savepoint_ids))
+    def execute(call: Callable[..., object], statement: object, *arguments: object) -> object:
+        nonlocal has_writes
+        result = call(statement, *arguments)
+        has_writes = has_writes or not str(statement).lstrip().upper().startswith(NOT_WRITES)
+        return result
 
-    def _request(self, wrapper: Any, depth: int, rollback: bool) -> None:
+    def set_rollback(rollback: bool) -> None:
+        nonlocal has_writes
         type(wrapper).set_rollback(wrapper, rollback)
-        if not any(wrapper.savepoint_ids[depth:]):  # otherwise, it affects only a savepoint
-            self._wants_rollback[wrapper] = rollback
+        if rollback and len(wrapper.savepoint_ids) == depth:  # not only for a nested block
+            has_writes = False
 
-    def check(self) -> Exception | None:
-        """Return an exception if a transaction of this thread has failed. Call this once."""
-        for wrapper in self._wants_rollback:
-            vars(wrapper).pop("set_rollback", None)
-        for wrapper in list_wrappers():
-            status = getattr(getattr(wrapper.connection, "info", None), "transaction_status", None)
-            is_marked = wrapper.in_atomic_block and wrapper.needs_rollback
-            if (is_marked or status == LIBPQ_IN_ERROR) and not self._wants_rollback.get(wrapper):
-                return RuntimeError(
-                    f"the transaction on Django's database {wrapper.alias!r} cannot commit: the "
-                    "handler closed the connection or caught an error outside a nested atomic block"
-                )
-        return None
+    def check() -> Exception | None:
+        wrapper.execute_wrappers.remove(execute)
+        del wrapper.set_rollback
+        status = getattr(getattr(wrapper.connection, "info", None), "transaction_status", None)
+        has_failed = wrapper.needs_rollback or status == LIBPQ_IN_ERROR
+        return RuntimeError(CANNOT_COMMIT) if has_writes and has_failed else None
+
+    wrapper.execute_wrappers.append(execute)
+    wrapper.set_rollback = set_rollback
+    return check
 
 
 def _close_broken() -> None:

@@ -33,7 +33,7 @@ RETURNED_LATE: Final = (
     "its handler returned after it was told to stop and may not have finished; "
     "set grace to the time that running jobs need after SIGTERM"
 )
-HOOK_INTERRUPTED: Final = "it was interrupted after its handler returned; a hook may have committed"
+HOOK_INTERRUPTED: Final = "its hook was interrupted after the handler, and may have committed"
 
 
 class LimitExceeded(SystemExit):
@@ -66,10 +66,10 @@ def run_handler(function: Callable[[Held], object], held: Held) -> HandlerExit:
 
 def end_handler(attempt: Attempt, handler_exit: HandlerExit) -> None:
     """Pass a handler's exit to its attempt, and warn if a shutdown discards its result."""
-    verdict, error, _ = handler_exit
-    has_result = attempt.calls.has_returned and not isinstance(error, Exception)
-    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and has_result:
-        reason = RETURNED_LATE if verdict.kind is VerdictKind.SUCCEEDED else HOOK_INTERRUPTED
+    was_committing = attempt.calls.committing_since >= attempt.calls.started_at
+    has_returned = was_committing or handler_exit.verdict.kind is VerdictKind.SUCCEEDED
+    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and has_returned:
+        reason = HOOK_INTERRUPTED if was_committing else RETURNED_LATE
         get_logger().warning("%s will run again, because %s", quoted(attempt.name), reason)
 
 

@@ -381,7 +381,10 @@ class AsyncAroundTest(AroundTest):
         async def around(held):
             yield
             is_committing.set()
-            await asyncio.sleep(TIMEOUT_SECONDS)
+            try:
+                await asyncio.sleep(TIMEOUT_SECONDS)
+            finally:
+                raise ConnectionError  # as a driver can, in place of the cancellation
 
         async def handler(held):
             pass

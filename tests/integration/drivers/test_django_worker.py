@@ -5,7 +5,7 @@ python3 -m unittest tests.integration.drivers.test_django_worker
 
 import asyncio
 import threading
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, connections, transaction
@@ -160,21 +160,24 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
         self.configure()
         self.assertEqual((self.work_in_transaction(end), self.items()), (["b"], ["c"]))
         self.assertNotIn("set_rollback", vars(self.django.connection))
+        self.assertEqual(self.django.connection.execute_wrappers, [])
 
-    def test_job_fails_if_a_caught_error_keeps_a_manual_transaction_from_committing(self):
-        @contextmanager
-        def around(held):
-            try:
-                yield
-                self.django.connection.commit()
-            finally:
-                self.django.connection.rollback()
-
+    def test_caught_error_does_not_fail_a_job_that_has_written_nothing(self):
         def handler(held):
-            self.django.insert(held.name)
+            self.get_pid()
             with suppress(DatabaseError):
-                self.django.execute(f"SELECT 1 / {NAMES.index(held.name)}")
+                self.django.execute("INSERT INTO item VALUES (1 / 0)")
 
-        self.configure(AUTOCOMMIT=False)
-        self.assertEqual(self.work(handler, around=around, attempts=1), ["a"])
-        self.assertEqual(self.items(), ["b", "c"])
+        self.configure()
+        self.assertEqual(
+            self.work(handler, around=lambda held: self.django.begin(), attempts=1), []
+        )
+
+    def test_handler_can_run_another_worker_in_its_transaction(self):
+        def end(name):
+            add(f"inner {name}", queue="inner")
+            self.work(lambda held: None, around=lambda held: self.django.begin(), queue="inner")
+            transaction.set_rollback(True, self.django.alias)
+
+        self.configure()
+        self.assertEqual((self.work_in_transaction(end), self.items()), ([], []))
