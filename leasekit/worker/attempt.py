@@ -26,7 +26,7 @@ from leasekit.holds.held import Held
 from leasekit.holds.run import UserCodeRun, open_output
 from leasekit.jobs import blocked, values
 from leasekit.jobs.claims import Claim
-from leasekit.jobs.endings import RULES, Ending, Standing, find_standing
+from leasekit.jobs.endings import RULES, Ending
 from leasekit.jobs.lock_waits import Blockage, find_other_locker
 from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.jobs.reasons import HELD_UP_TEXT
@@ -35,7 +35,6 @@ from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.lease.rules import is_current
 from leasekit.worker import exits
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.faults import FaultWatch
@@ -180,15 +179,19 @@ class Attempt:
 
         # `cancel` removes the stored directory, which is the wrong one if the file is a symlink.
         if output.staging_dir != os.path.realpath(stored_dir):
-            lease = self.client.lease
 
             def set_staging_dir(job: JobRecord, now: int) -> JobRecord:
-                is_running = job.awaits_outcome() and is_current(job.lease, lease)
+                is_running = job.awaits_outcome() and job.epoch == self.claimed.epoch
                 return job._replace(staging_dir=output.staging_dir) if is_running else job
 
             job, _ = self._worker.wait_out(partial(self._store.update, self.name, set_staging_dir))
-            if job is None or not job.is_held_by(lease):
-                raise loss_error(lease, job.lease if job else None)
+            self._check_is_latest(job)
+
+    def _check_is_latest(self, job: JobRecord | None) -> None:
+        """Raise LeaseLost if the job was taken over, cancelled or forgotten."""
+        lease = self.client.lease  # its epoch proves nothing: the renewal thread can raise it
+        if job is None or job.epoch != self.claimed.epoch or job.lease.owner != lease.owner:
+            raise loss_error(lease, job.lease if job else None)
 
     # ---- Reaching a verdict
 
@@ -316,11 +319,8 @@ class Attempt:
     def _check_may_publish(self) -> None:
         self._gate.backlog.store(self._store.session, [self.name])
         self.client.confirm()
-        lease, epoch = self.client.lease, self.claimed.epoch
-        if lease.epoch != epoch:  # it expired, so the job may have been forgotten
-            job = self._store.find(self.name)
-            if job is None or find_standing(job, epoch, lease) is Standing.SUPERSEDED:
-                raise loss_error(lease, job.lease if job else None)
+        if self._gate.may_have_been_forgotten():
+            self._check_is_latest(self._store.find(self.name))
         raise_if_intent_is_open(self._store.session, self.name)
 
     def _clean_up(self, conclusion: Verdict) -> None:

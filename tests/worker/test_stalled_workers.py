@@ -4,10 +4,13 @@ import os
 import signal
 import unittest
 from collections import namedtuple
+from contextlib import contextmanager
+from functools import partial
 from unittest import mock
 
 from leasekit import add, cancel, forget, history, hold, retry
 from leasekit.jobs.store import JobStore
+from leasekit.lease.renewal import RenewalScheduler
 from leasekit.output.publish import StagedFile
 from leases import OutcomeUnknown
 from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
@@ -51,6 +54,65 @@ class StalledWorkerTest(QueueTestCase):
             self.work_on("report")
         self.assertEqual((self.jobs("state"), self.file.read_text()), ([("done",)], "late"))
 
+    @contextmanager
+    def stalling_before_job_is_read(self):
+        """Let the first attempt's lease expire, and claim it again as the renewal thread does."""
+        clients = []
+
+        def note_clients(scheduler, *added, add=RenewalScheduler.add):
+            for client in added:
+                if (client.lease.resource, client.initial_epoch) == ("report", 1):
+                    clients.append(client)
+            add(scheduler, *added)
+
+        def stall_and_update(store, *arguments, update=JobStore.update, **options):
+            while clients:
+                self.clock.sleep(3600)
+                clients.pop().confirm()
+            return update(store, *arguments, **options)
+
+        with (
+            mock.patch.object(RenewalScheduler, "add", note_clients),
+            mock.patch.object(JobStore, "update", stall_and_update),
+        ):
+            yield
+        self.assertEqual(clients, [])
+
+    def test_second_stall_before_publishing_still_completes(self):
+        with self.stalling_before_job_is_read():
+            self.work_on("report", lambda: self.stall_until_given_up("report"))
+        self.assertEqual(self.jobs("state, reason"), [("done", None)])
+        self.assertEqual(self.file.read_text(), "late")
+
+    @unittest.skipUnless(os.name == "posix", "it requires symbolic links")
+    def test_stall_while_a_linked_output_is_set_up_does_not_requeue_the_job(self):
+        self.file.symlink_to(self.folder / "target")
+        add("report")
+        with self.stalling_before_job_is_read():
+            self.work(partial(write_output, text="new"), ttl=600, output=self.folder / "{name}.md")
+        self.assertEqual([each.event for each in history("report")], ["started", "succeeded"])
+
+    @unittest.skipUnless(os.name == "posix", "it requires symbolic links")
+    def test_stalled_setup_does_not_hide_the_linked_output_of_a_successor_from_cancel(self):
+        self.file.symlink_to(self.folder / "target")
+        options, seen = {"ttl": 600, "output": self.folder / "{name}.md"}, {}
+
+        def update_after_takeover(*arguments, update=JobStore.update):
+            def successor(held):
+                seen["update"] = update(*arguments)
+                cancel("report")
+                seen["is staged"] = held.output.parent.exists()
+
+            self.clock.sleep(3600)
+            with mock.patch.object(JobStore, "update", update):
+                self.work(successor, **options)
+            return seen["update"]
+
+        add("report")
+        with mock.patch.object(JobStore, "update", update_after_takeover):
+            self.work(self.fail, **options)
+        self.assertFalse(seen["is staged"])
+
     def test_retry_during_the_stall_keeps_the_finished_work(self):
         runs = 0
 
@@ -83,6 +145,15 @@ class StalledWorkerTest(QueueTestCase):
         log = self.work_on("report", stall_and_forget)
         self.assertIn("lost", log)
         self.assertEqual((self.jobs(), self.file.exists()), ([], False))
+
+    def test_old_attempt_does_not_publish_for_a_new_job_of_the_same_name(self):
+        def stall_and_replace():
+            self.stall_until_given_up("report")
+            forget("report")
+            add("report", queue="other")
+
+        self.work_on("report", stall_and_replace)
+        self.assertFalse(self.file.exists())
 
     def test_old_attempt_does_not_complete_a_new_job_of_the_same_name(self):
         epochs = []
