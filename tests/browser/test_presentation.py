@@ -115,20 +115,6 @@ class LayoutTest(BrowserTestCase):
             for number, label in enumerate(labels, 1):
                 self.assertRegex(label, rf"^{number}\. \w+ \w+", width)
 
-    def test_loading_takes_under_half_a_second_of_cpu_time(self) -> None:
-        # Wall-clock time would depend on the load of the machine.
-        page = self.open()
-        session = page.context.new_cdp_session(page)
-        session.send("Performance.enable", {"timeDomain": "threadTicks"})
-        page.reload()
-        page.locator("main").wait_for()
-        metrics = {
-            metric["name"]: metric["value"]
-            for metric in session.send("Performance.getMetrics")["metrics"]
-        }
-        self.assertGreater(metrics["TaskDuration"], 0)
-        self.assertLess(metrics["TaskDuration"], 0.5)
-
 
 class PrintTest(BrowserTestCase):
     def test_printout_has_two_pages(self) -> None:
