@@ -36,6 +36,9 @@ class FastForwardClock:
     def time_ns(self) -> int:
         return time.time_ns() + self.offset_ns
 
+    def monotonic(self) -> float:
+        return time.monotonic() + self.offset_ns / 10**9
+
     def sleep(self, seconds: float) -> None:
         self.offset_ns += int(seconds * 10**9)
 
@@ -46,7 +49,7 @@ class QueueTestCase(HoldTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.clock = FastForwardClock()
-        for module in ("backends.base", "worker.loop"):
+        for module in ("backends.base", "worker.loop", "worker.polling"):
             patch = mock.patch(f"leasekit.{module}.time", self.clock)
             patch.start()
             self.addCleanup(patch.stop)
