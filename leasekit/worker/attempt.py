@@ -254,11 +254,13 @@ class Attempt:
         """Return the verdict on a handler that has ended or, without an exit, reached its limit.
 
         A handler that saw `held.lost` can return early or fail in any way, so the reason for that
-        event takes precedence.
+        event takes precedence, unless the handler had already given up or postponed its job.
         """
-        cause = self._cancellation.reason
+        cause, requested = self._cancellation.reason, self._gate.requested_verdict
         if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
-            return handler_exit.verdict
+            return requested or handler_exit.verdict
+        if requested and (cause or self._cancellation.is_interrupted or handler_exit is None):
+            return requested
         if self._cancellation.is_interrupted:
             return exits.stopped().verdict
         if handler_exit is None:

@@ -19,13 +19,13 @@ from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.callables import check_function
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects.intents import list_open_intents
-from leasekit.errors import EffectUnknown
+from leasekit.errors import EffectUnknown, GiveUp, Retry
 from leasekit.holds.held import Held, enter_work, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.client import loss_error
-from leasekit.worker import django_connections
+from leasekit.worker import django_connections, exits
 from leasekit.worker.handlers import check_has_run
 
 Handler = Callable[[Held], object]
@@ -55,6 +55,10 @@ async def _finish(held: Held, error: BaseException | None, *, is_async: bool) ->
     """
     gate = gate_of(held)
     await gate.finish(error, is_async=is_async)
+    if isinstance(request := gate.calls.decision or error, (GiveUp, Retry)):
+        cancellation = gate.client.cancellation
+        if not (cancellation.reason or cancellation.is_interrupted):  # either could be its cause
+            gate.requested_verdict = exits.raised(request).verdict
     gate.raise_decision(error)
 
 

@@ -11,7 +11,9 @@ from unittest import mock
 
 from leasekit import (
     EffectUnknown,
+    GiveUp,
     NotPerformed,
+    Retry,
     add,
     coroutines,
     forget,
@@ -28,6 +30,10 @@ from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase, succeed
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
+
+
+def give_up(held):
+    raise GiveUp("declined")
 
 
 class AroundTest(QueueTestCase):
@@ -256,6 +262,55 @@ class AroundTest(QueueTestCase):
         self.assertRegex(" ".join(logs.output), "'job' will run again.*may have committed")
         self.assertEqual(self.jobs(), [("job", "open", 0)])
 
+    def interrupt_rollback(self, handler):
+        @contextmanager
+        def around(held):
+            try:
+                yield
+            finally:
+                raise KeyboardInterrupt
+
+        add("job")
+        self.assertRaises(KeyboardInterrupt, self.run_worker, handler, around, attempts=5)
+        return status().jobs[0]
+
+    def test_job_stays_given_up_if_its_rollback_is_interrupted(self):
+        job = self.interrupt_rollback(give_up)
+        self.assertEqual((job.state, job.reason), ("given up", "declined"))
+
+    def test_job_stays_postponed_if_its_rollback_is_interrupted(self):
+        def handler(held):
+            raise Retry(3600)
+
+        self.interrupt_rollback(handler)
+        self.work(succeed)
+        self.assertGreater(self.clock.offset_ns, 3000 * 10**9)
+
+    @slow
+    def test_job_stays_given_up_if_its_limit_passes_during_the_rollback(self):
+        @contextmanager
+        def around(held):
+            try:
+                yield
+            finally:
+                held.lost.wait(TIMEOUT_SECONDS)
+
+        add("job")
+        self.run_worker(give_up, around, attempts=2, limit=1)
+        self.assertEqual(self.jobs(), [("job", "given up", 1)])
+
+    def test_hook_can_replace_the_decision_of_its_handler(self):
+        @contextmanager
+        def around(held):
+            try:
+                yield
+            except GiveUp:
+                raise Retry(0) from None
+
+        handlers = [succeed, give_up]
+        add("job")
+        self.assertEqual(self.run_worker(lambda held: handlers.pop()(held), around), [])
+
     def test_hook_that_is_not_callable_is_refused_before_any_job(self):
         add("job")
         self.assertRaises(TypeError, self.run_worker, print, suppress(OSError))
@@ -415,6 +470,30 @@ class AsyncAroundTest(AroundTest):
             await asyncio.sleep(0.1)
 
         self.cancel_worker_in_hook(roll_back, lambda held: 1 / 0)
+        self.assertEqual(self.jobs(), [("job", "open", 0)])
+
+    def test_job_stays_given_up_if_the_worker_stops_before_the_hook_has_ended(self):
+        async def roll_back(held, worker):
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(TIMEOUT_SECONDS)
+
+        self.cancel_worker_in_hook(roll_back, give_up)
+        self.assertEqual(self.jobs(), [("job", "given up", 1)])
+
+    def test_handler_that_gives_up_because_of_a_shutdown_is_requeued(self):
+        async def handler(held):
+            has_started.set()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(TIMEOUT_SECONDS)
+            give_up(held)
+
+        async def main():
+            workers.append(asyncio.create_task(coroutines.work(handler, around=self.transaction)))
+            await has_started.wait()
+
+        has_started, workers = asyncio.Event(), []
+        add("job")
+        asyncio.run(main())
         self.assertEqual(self.jobs(), [("job", "open", 0)])
 
     def test_hook_rolls_back_a_handler_that_has_cancelled_its_own_task(self):
