@@ -24,6 +24,7 @@ from leasekit import (
     status,
 )
 from leasekit.backends.outage import OutageView
+from leasekit.holds.held import gate_of
 from leases import LeaseLost
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
@@ -278,6 +279,17 @@ class AroundTest(QueueTestCase):
         job = self.interrupt_rollback(give_up)
         self.assertEqual((job.state, job.reason), ("given up", "declined"))
 
+    def test_job_that_a_tool_gave_up_stays_so_if_its_rollback_is_interrupted(self):
+        def handler(held):
+            @held.tool(once_per=[], repeat=True)
+            def charge():
+                give_up(held)
+
+            with suppress(GiveUp):
+                charge()
+
+        self.assertEqual(self.interrupt_rollback(handler).state, "given up")
+
     def test_job_stays_postponed_if_its_rollback_is_interrupted(self):
         def handler(held):
             raise Retry(3600)
@@ -298,6 +310,28 @@ class AroundTest(QueueTestCase):
         add("job")
         self.run_worker(give_up, around, attempts=2, limit=1)
         self.assertEqual(self.jobs(), [("job", "given up", 1)])
+
+    @slow
+    def test_job_stays_given_up_only_if_that_preceded_an_outage(self):
+        def fail_renewal(held):
+            gate_of(held).client.abandon(sqlite3.OperationalError("database is locked"))
+
+        @contextmanager
+        def around(held):
+            try:
+                yield
+            except GiveUp:
+                fail_renewal(held)
+                raise
+
+        def handler(held):
+            if held.epoch == 1:
+                if held.name == "during":
+                    fail_renewal(held)
+                give_up(held)
+
+        add("before", "during")
+        self.assertEqual(self.run_worker(handler, around), ["before"])
 
     def test_hook_can_replace_the_decision_of_its_handler(self):
         @contextmanager
