@@ -7,7 +7,6 @@ import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from contextvars import copy_context
 from typing import TypeVar
 
 from leasekit.concurrency.threads import start_with_signals_blocked
@@ -39,9 +38,6 @@ async def run_on_private_loop(operation: Callable[[], Awaitable[_Result]]) -> _R
     outcome: Future[_Result] = Future()
     outcome.set_running_or_notify_cancel()
 
-    async def call() -> _Result:
-        return await operation()
-
     def run() -> None:
         try:
             try:
@@ -58,6 +54,6 @@ async def run_on_private_loop(operation: Callable[[], Awaitable[_Result]]) -> _R
         with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(task.cancel)
 
-    task = copy_context().run(loop.create_task, call())
+    task = asyncio.ensure_future(operation(), loop=loop)  # in a copy of the caller's context
     start_with_signals_blocked(threading.Thread(target=run, name="leasekit-loop", daemon=True))
     return await wait_despite_cancellation(asyncio.wrap_future(outcome), cancel)

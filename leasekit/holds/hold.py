@@ -303,16 +303,14 @@ class HoldContextManager:
         self._error = error
         with self._cleanup:
             self.check_caller()
-            if self._gate:
-                run_synchronously(self._gate.finish(error, is_async=False))
-            unfinished = self._user_code.end()
-            self._store_backlog(may_wait=error is None or isinstance(error, Exception))
-            if self._gate:
-                self._gate.raise_decision(error)
+            if gate := self._gate:
+                run_synchronously(gate.finish(error, is_async=False))
+                self._store_backlog(gate, may_wait=error is None or isinstance(error, Exception))
+                gate.raise_decision(error)
+                if error is None and gate.calls.unfinished:
+                    _check_intents(gate.client)  # EffectUnknown says more about a call in flight
+                    self._cancellation.cancel(gate.calls.unfinished)
             if error is None:
-                if unfinished and self._client:
-                    _check_intents(self._client)  # EffectUnknown says more about a call in flight
-                    self._cancellation.cancel(unfinished)
                 self.finish()
             elif isinstance(error, FileNotFoundError) and self.output:
                 # A newer holder may have removed the staging directory.
@@ -325,9 +323,9 @@ class HoldContextManager:
         if self.output or self._once:
             warn_if_response_was_sent()
 
-    def _store_backlog(self, *, may_wait: bool) -> None:
+    def _store_backlog(self, gate: WriteGate, *, may_wait: bool) -> None:
         """Store owed steps and delayed results. In an outage, wait up to `ttl`, or try once."""
-        if (gate := self._gate) and gate.backlog:
+        if gate.backlog:
             retry = self._retry_policy(self._ttl_ms / 1000 if may_wait else 0, self._report_wait)
             with suppress(*DATABASE_ERRORS):  # their intents stay open
                 retry.call(partial(gate.session.call, gate.backlog.store))

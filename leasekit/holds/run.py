@@ -70,13 +70,6 @@ class UserCodeRun:
             cleanup.callback(timer.cancel)
             start_with_signals_blocked(timer)
 
-    def end(self) -> Exception | None:
-        """Record that the user's code has ended. Return an error if it left work unfinished."""
-        if self._gate is None:
-            return None
-        self._gate.end()
-        return self._gate.calls.unfinished
-
     def seconds_past_limit(self) -> float:
         """Return the time since `limit` passed. It is negative until then."""
         return time.monotonic() - self._limit_at

@@ -219,13 +219,13 @@ class Attempt:
 
     def end(self, handler_exit: HandlerExit) -> Verdict:
         """Note how the handler ended, and return the verdict that stands."""
-        unfinished = self._user_code.end()
+        self._gate.end()
         kind = handler_exit.verdict.kind
         is_stopping = kind is VerdictKind.STOPPED or handler_exit.stops_worker
         if self.calls.decision is not None and not is_stopping:
             handler_exit = exits.raised(self.calls.decision)
-        elif unfinished and kind is VerdictKind.SUCCEEDED:
-            handler_exit = exits.raised(unfinished)
+        elif self.calls.unfinished and kind is VerdictKind.SUCCEEDED:
+            handler_exit = exits.raised(self.calls.unfinished)
         if handler_exit.verdict.kind is VerdictKind.FAILED and not is_stopping:
             handler_exit = self._find_other_cause(handler_exit.error) or handler_exit
         with self._verdict_lock:
