@@ -97,7 +97,7 @@ def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
     def set_rollback(rollback: bool) -> None:
         nonlocal has_writes
         type(wrapper).set_rollback(wrapper, rollback)
-        if rollback and len(wrapper.savepoint_ids) == depth:  # not only for a nested block
+        if rollback and not any(wrapper.savepoint_ids[depth:]):  # not only to a savepoint
             has_writes = False
 
     def check() -> Exception | None:

@@ -162,6 +162,14 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
         self.assertNotIn("set_rollback", vars(self.django.connection))
         self.assertEqual(self.django.connection.execute_wrappers, [])
 
+    def test_handler_can_ask_for_that_rollback_in_a_block_without_a_savepoint(self):
+        def end(name):
+            with transaction.atomic(self.django.alias, savepoint=False):
+                transaction.set_rollback(True, self.django.alias)
+
+        self.configure()
+        self.assertEqual((self.work_in_transaction(end), self.items()), ([], []))
+
     def test_caught_error_does_not_fail_a_job_that_has_written_nothing(self):
         def handler(held):
             self.get_pid()
