@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from leasekit.concurrency.context import new_variable
 from leasekit.events.logger import warn_once
+from leasekit.jobs.outcomes import Verdict
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop
@@ -191,6 +192,7 @@ class Calls:
         active: The calls that have not ended, in the order of their creation.
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
+        requested_verdict: A handler's `GiveUp` or `Retry`, unless it had been told to stop.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_failed_call: Whether any call has raised an exception or was cancelled.
         has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
@@ -207,6 +209,7 @@ class Calls:
         self.active: dict[ActiveCall, None] = {}
         self.decision: Exception | None = None
         self.failure: Exception | None = None
+        self.requested_verdict: Verdict | None = None
         self.unfinished: Exception | None = None
         self.has_failed_call = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}

@@ -17,7 +17,6 @@ from leasekit.effects.calls import ADMITTED, Action, ActiveCall, Calls, EndCheck
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
 from leasekit.jobs.lock_waits import MIN_WAIT_SECONDS, Blockage, Waits
-from leasekit.jobs.outcomes import Verdict
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.renewal import RenewalScheduler
 from leases import LeaseLost
@@ -40,7 +39,6 @@ class WriteGate:
         outer_context: That of the code around the work.
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
         has_raised: Whether the user's code has ended with an exception.
-        requested_verdict: A handler's `GiveUp` or `Retry`, which stands if its cleanup is stopped.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
         failure_watchers: Each gets the exception with which the user's code ends, if there is one.
@@ -79,7 +77,6 @@ class WriteGate:
         self.lock_waits = Waits()
         self.report_blockage: Callable[[Blockage | None], None] = lambda blockage: None
         self.has_raised = False
-        self.requested_verdict: Verdict | None = None
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
         """Wait for the calls in flight, and then `end`. Suspend only if `is_async`.

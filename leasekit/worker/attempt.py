@@ -256,11 +256,11 @@ class Attempt:
         A handler that saw `held.lost` can return early or fail in any way, so the reason for that
         event takes precedence, unless the handler had already given up or postponed its job.
         """
-        cause, requested = self._cancellation.reason, self._gate.requested_verdict
+        cause = self._cancellation.reason
+        if handler_exit and handler_exit.verdict == self.calls.requested_verdict:
+            return handler_exit.verdict
         if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
-            return requested or handler_exit.verdict
-        if requested and (cause or self._cancellation.is_interrupted or handler_exit is None):
-            return requested
+            return handler_exit.verdict
         if self._cancellation.is_interrupted:
             return exits.stopped().verdict
         if handler_exit is None:

@@ -58,7 +58,7 @@ async def _finish(held: Held, error: BaseException | None, *, is_async: bool) ->
     if isinstance(request := gate.calls.decision or error, (GiveUp, Retry)):
         cancellation = gate.client.cancellation
         if not (cancellation.reason or cancellation.is_interrupted):  # either could be its cause
-            gate.requested_verdict = exits.raised(request).verdict
+            gate.calls.requested_verdict = exits.raised(request).verdict
     gate.raise_decision(error)
 
 

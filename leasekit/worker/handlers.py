@@ -34,6 +34,7 @@ RETURNED_LATE: Final = (
     "set grace to the time that running jobs need after SIGTERM"
 )
 HOOK_INTERRUPTED: Final = "its hook was interrupted after the handler, and may have committed"
+REQUEST_DISCARDED: Final = "the worker stopped before its hook had passed on GiveUp or Retry"
 
 
 class LimitExceeded(SystemExit):
@@ -66,10 +67,12 @@ def run_handler(function: Callable[[Held], object], held: Held) -> HandlerExit:
 
 def end_handler(attempt: Attempt, handler_exit: HandlerExit) -> None:
     """Pass a handler's exit to its attempt, and warn if a shutdown discards its result."""
-    was_committing = attempt.calls.committing_since >= attempt.calls.started_at
-    has_returned = was_committing or handler_exit.verdict.kind is VerdictKind.SUCCEEDED
-    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and has_returned:
-        reason = HOOK_INTERRUPTED if was_committing else RETURNED_LATE
+    reason = RETURNED_LATE if handler_exit.verdict.kind is VerdictKind.SUCCEEDED else None
+    if attempt.calls.committing_since >= attempt.calls.started_at:
+        reason = HOOK_INTERRUPTED
+    elif attempt.calls.requested_verdict:
+        reason = REQUEST_DISCARDED
+    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and reason:
         get_logger().warning("%s will run again, because %s", quoted(attempt.name), reason)
 
 

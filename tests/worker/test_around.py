@@ -23,6 +23,7 @@ from leasekit import (
     sql,
     status,
 )
+from leasekit.backends.base import clock
 from leasekit.backends.outage import OutageView
 from leasekit.holds.held import gate_of
 from leases import LeaseLost
@@ -263,7 +264,7 @@ class AroundTest(QueueTestCase):
         self.assertRegex(" ".join(logs.output), "'job' will run again.*may have committed")
         self.assertEqual(self.jobs(), [("job", "open", 0)])
 
-    def interrupt_rollback(self, handler):
+    def test_interrupted_rollback_requeues_a_job_that_has_given_up_with_a_warning(self):
         @contextmanager
         def around(held):
             try:
@@ -271,45 +272,20 @@ class AroundTest(QueueTestCase):
             finally:
                 raise KeyboardInterrupt
 
-        add("job")
-        self.assertRaises(KeyboardInterrupt, self.run_worker, handler, around, attempts=5)
-        return status().jobs[0]
-
-    def test_job_stays_given_up_if_its_rollback_is_interrupted(self):
-        job = self.interrupt_rollback(give_up)
-        self.assertEqual((job.state, job.reason), ("given up", "declined"))
-
-    def test_job_that_a_tool_gave_up_stays_so_if_its_rollback_is_interrupted(self):
         def handler(held):
-            @held.tool(once_per=[], repeat=True)
-            def charge():
-                give_up(held)
+            with suppress(GiveUp):  # as an agent's framework does
 
-            with suppress(GiveUp):
+                @held.tool(once_per=[], repeat=True)
+                def charge():
+                    give_up(held)
+
                 charge()
 
-        self.assertEqual(self.interrupt_rollback(handler).state, "given up")
-
-    def test_job_stays_postponed_if_its_rollback_is_interrupted(self):
-        def handler(held):
-            raise Retry(3600)
-
-        self.interrupt_rollback(handler)
-        self.work(succeed)
-        self.assertGreater(self.clock.offset_ns, 3000 * 10**9)
-
-    @slow
-    def test_job_stays_given_up_if_its_limit_passes_during_the_rollback(self):
-        @contextmanager
-        def around(held):
-            try:
-                yield
-            finally:
-                held.lost.wait(TIMEOUT_SECONDS)
-
         add("job")
-        self.run_worker(give_up, around, attempts=2, limit=1)
-        self.assertEqual(self.jobs(), [("job", "given up", 1)])
+        with self.assertLogs("leasekit", "WARNING") as logs, self.assertRaises(KeyboardInterrupt):
+            self.run_worker(handler, around)
+        self.assertRegex(" ".join(logs.output), "'job' will run again.*GiveUp")
+        self.assertEqual(self.jobs(), [("job", "open", 0)])
 
     @slow
     def test_job_stays_given_up_only_if_that_preceded_an_outage(self):
@@ -332,18 +308,6 @@ class AroundTest(QueueTestCase):
 
         add("before", "during")
         self.assertEqual(self.run_worker(handler, around), ["before"])
-
-    def test_hook_can_replace_the_decision_of_its_handler(self):
-        @contextmanager
-        def around(held):
-            try:
-                yield
-            except GiveUp:
-                raise Retry(0) from None
-
-        handlers = [succeed, give_up]
-        add("job")
-        self.assertEqual(self.run_worker(lambda held: handlers.pop()(held), around), [])
 
     def test_hook_that_is_not_callable_is_refused_before_any_job(self):
         add("job")
@@ -506,13 +470,32 @@ class AsyncAroundTest(AroundTest):
         self.cancel_worker_in_hook(roll_back, lambda held: 1 / 0)
         self.assertEqual(self.jobs(), [("job", "open", 0)])
 
-    def test_job_stays_given_up_if_the_worker_stops_before_the_hook_has_ended(self):
+    async def outlast_cancellation(self, held, worker):
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+    def test_job_stays_given_up_if_the_worker_stops_during_its_rollback(self):
+        self.cancel_worker_in_hook(self.outlast_cancellation, give_up)
+        self.assertEqual(self.jobs(), [("job", "given up", 1)])
+
+    def test_job_stays_postponed_if_the_worker_stops_during_its_rollback(self):
+        def handler(held):
+            raise Retry(3600)
+
+        self.cancel_worker_in_hook(self.outlast_cancellation, handler)
+        self.assertGreater(self.jobs("due")[0][0], clock() + 3_000_000)
+
+    def test_ordinary_failure_does_not_count_if_its_rollback_outlasts_the_shutdown(self):
+        self.cancel_worker_in_hook(self.outlast_cancellation, lambda held: 1 / 0)
+        self.assertEqual(self.jobs(), [("job", "open", 0)])
+
+    def test_shutdown_does_not_restore_a_decision_that_the_hook_has_replaced(self):
         async def roll_back(held, worker):
-            with suppress(asyncio.CancelledError):
-                await asyncio.sleep(TIMEOUT_SECONDS)
+            await self.outlast_cancellation(held, worker)
+            raise ConnectionError
 
         self.cancel_worker_in_hook(roll_back, give_up)
-        self.assertEqual(self.jobs(), [("job", "given up", 1)])
+        self.assertEqual(self.jobs(), [("job", "open", 0)])
 
     def test_handler_that_gives_up_because_of_a_shutdown_is_requeued(self):
         async def handler(held):
