@@ -96,9 +96,10 @@ def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
 
     def set_rollback(rollback: bool) -> None:
         nonlocal has_writes
-        type(wrapper).set_rollback(wrapper, rollback)
-        if rollback and not any(wrapper.savepoint_ids[depth:]):  # not only to a savepoint
+        nested = wrapper.savepoint_ids[depth:]  # after an error, a block gets no savepoint
+        if rollback and not any(savepoint or wrapper.needs_rollback for savepoint in nested):
             has_writes = False
+        type(wrapper).set_rollback(wrapper, rollback)
 
     def check() -> Exception | None:
         wrapper.execute_wrappers.remove(execute)

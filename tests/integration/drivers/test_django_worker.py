@@ -156,6 +156,8 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
                 with self.django.begin():  # this request does not excuse a later error
                     transaction.set_rollback(True, self.django.alias)
                 self.catch_error(savepoint=False)
+                with self.django.begin():  # nor does this one excuse an earlier error
+                    transaction.set_rollback(True, self.django.alias)
 
         self.configure()
         self.assertEqual((self.work_in_transaction(end), self.items()), (["b"], ["c"]))
