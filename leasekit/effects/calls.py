@@ -200,6 +200,7 @@ class Calls:
         shared_tools: Its use of each tool of `leasekit.agents`, until it has ended.
         started_at: When the work began.
         limit_at: When `limit` passes.
+        in_hook_since: When a hook began to enter or exit, or infinity if no warning can be due.
         committing_since: When a hook was told of the success. Until then, it is minus infinity.
         stop_at: Returns when the worker's grace period ends, or infinity if none is running.
     """
@@ -214,7 +215,8 @@ class Calls:
         self.has_failed_call = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
         self.started_at = time.monotonic()
-        self.limit_at, self.committing_since = math.inf, -math.inf
+        self.limit_at = self.in_hook_since = math.inf
+        self.committing_since = -math.inf
         self.stop_at: Callable[[], float] = lambda: math.inf
         self._ttl_seconds = ttl_seconds
         self._lock = threading.Lock()

@@ -148,7 +148,8 @@ class AsyncExecutor:
         except asyncio.CancelledError as error:
             # If all tasks were cancelled at once, `run` has noticed by now.
             is_ours = self._is_stopping or attempt in self._timed_out
-            self._end(attempt, exits.stopped() if is_ours else handlers.exit_of_exception(error))
+            stopped = exits.stopped()._replace(error=error)  # it can have replaced a `GiveUp`
+            self._end(attempt, stopped if is_ours else handlers.exit_of_exception(error))
         except BaseException as error:  # an interrupt just outside the handler
             self._end(attempt, exits.stopped(error))
         self._timed_out.discard(attempt)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import threading
 import time
@@ -28,6 +29,7 @@ from leasekit.jobs import blocked, values
 from leasekit.jobs.claims import Claim
 from leasekit.jobs.endings import RULES, Ending
 from leasekit.jobs.lock_waits import Blockage, find_other_locker
+from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.jobs.reasons import HELD_UP_TEXT
 from leasekit.jobs.store import JobStore
@@ -202,6 +204,16 @@ class Attempt:
     def seconds_to_commit(self) -> float:
         """Return how long to leave the hook alone. It gets a `ttl` if the handler has succeeded."""
         return self.calls.committing_since + self.client.ttl_ms / 1000 - time.monotonic()
+
+    def warn_of_slow_hook(self) -> None:
+        """Report a hook that has blocked for a `ttl`. Its wait can be healthy, so it continues."""
+        ttl = self.client.ttl_ms / 1000
+        if self.exit is None and time.monotonic() - self.calls.in_hook_since > ttl:
+            self.calls.in_hook_since = math.inf
+            self._worker.reporter.warning(
+                f"{quoted(self.name)} has waited for its hook for more than {ttl:g} s; "
+                "in `around`, release locks in `finally`, and give blocking calls a timeout"
+            )
 
     def _keep_failure(self) -> None:
         """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""

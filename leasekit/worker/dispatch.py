@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping
@@ -92,6 +93,15 @@ async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]
     return None, None, None
 
 
+def _start_hook_clock(held: Held) -> None:
+    gate_of(held).calls.in_hook_since = time.monotonic()
+
+
+def _stop_hook_clock_until_exit(held: Held, stack: ExitStack | AsyncExitStack) -> None:
+    gate_of(held).calls.in_hook_since = math.inf
+    stack.callback(_start_hook_clock, held)
+
+
 def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
     """Return a function that calls the handler of a job's queue, inside the hook."""
     if around is not None:
@@ -108,9 +118,11 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         return check_has_run(value)
 
     def call_in_hook(held: Held, hook: Hook) -> object:
+        _start_hook_clock(held)
         stack = ExitStack()
         try:
             stack.enter_context(hook(held))
+            _stop_hook_clock_until_exit(held, stack)
             for wrapper in django_connections.list_wrappers():
                 if wrapper.in_atomic_block and "set_rollback" not in vars(wrapper):  # not watched
                     gate_of(held).end_checks[wrapper] = django_connections.watch_writes(wrapper)
@@ -153,12 +165,14 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
         await connections.prepare()
         if around is None:
             return await call_handler(held)
+        _start_hook_clock(held)
         stack, manager = AsyncExitStack(), around(held)
         try:
             if isinstance(manager, AbstractAsyncContextManager):
                 await stack.enter_async_context(manager)
             else:
                 stack.enter_context(manager)
+            _stop_hook_clock_until_exit(held, stack)
             value = await call_handler(held)
             # A synchronous hook can have a lock or a connection that no other task may meet.
             may_suspend = isinstance(manager, AbstractAsyncContextManager)

@@ -12,7 +12,9 @@ from types import FrameType
 from typing import Final
 
 from leasekit.callables import check_function
-from leasekit.events.exceptions import describe_exception
+from leasekit.effects.calls import Calls
+from leasekit.errors import GiveUp, Retry
+from leasekit.events.exceptions import describe_exception, walk_exceptions
 from leasekit.events.logger import get_logger
 from leasekit.holds.held import Held
 from leasekit.jobs.names import quoted
@@ -67,13 +69,19 @@ def run_handler(function: Callable[[Held], object], held: Held) -> HandlerExit:
 
 def end_handler(attempt: Attempt, handler_exit: HandlerExit) -> None:
     """Pass a handler's exit to its attempt, and warn if a shutdown discards its result."""
-    reason = RETURNED_LATE if handler_exit.verdict.kind is VerdictKind.SUCCEEDED else None
-    if attempt.calls.committing_since >= attempt.calls.started_at:
-        reason = HOOK_INTERRUPTED
-    elif attempt.calls.requested_verdict:
-        reason = REQUEST_DISCARDED
-    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and reason:
+    is_requeued = attempt.end(handler_exit).kind is VerdictKind.STOPPED
+    if is_requeued and (reason := _describe_discarded(attempt.calls, handler_exit)):
         get_logger().warning("%s will run again, because %s", quoted(attempt.name), reason)
+
+
+def _describe_discarded(calls: Calls, handler_exit: HandlerExit) -> str:
+    if calls.committing_since >= calls.started_at:
+        return HOOK_INTERRUPTED
+    errors = calls.decision, *walk_exceptions(handler_exit.error)
+    is_requested = calls.requested_verdict or handler_exit.verdict.kind is VerdictKind.GAVE_UP
+    if is_requested or any(isinstance(error, (GiveUp, Retry)) for error in errors):
+        return REQUEST_DISCARDED
+    return RETURNED_LATE if handler_exit.verdict.kind is VerdictKind.SUCCEEDED else ""
 
 
 def exit_of_value(value: object) -> HandlerExit:

@@ -47,17 +47,14 @@ class InlineExecutor(Executor):
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Run the watchdog if the worker has a limit or can handle SIGTERM."""
-        settings = self._worker.settings
-        has_limit = settings.limit_seconds is not None
+        """Run the watchdog."""
         with ExitStack() as cleanup:
-            if has_limit and _can_use_signal():
+            if self._worker.settings.limit_seconds is not None and _can_use_signal():
                 cleanup.callback(signal.signal, signal.SIGURG, signal.SIG_DFL)
                 signal.signal(signal.SIGURG, self._on_signal)
                 self._thread_id = threading.get_ident()
-            if has_limit or settings.forever or settings.grace_seconds is not None:
-                cleanup.callback(self.stop)
-                start_with_signals_blocked(self._watchdog)
+            cleanup.callback(self.stop)
+            start_with_signals_blocked(self._watchdog)
             yield
 
     def submit(self, attempt: Attempt) -> None:

@@ -234,6 +234,7 @@ class Worker:
         if self._is_stopping:  # a hook may have used up its time to commit
             self.interrupt()
         for attempt in self._running:
+            attempt.warn_of_slow_hook()
             if attempt.seconds_past_limit() >= self.stop_seconds and attempt.time_out():
                 attempt.failure_note = ", and its handler has not returned"
                 self._conclude(attempt)

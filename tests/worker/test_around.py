@@ -40,7 +40,8 @@ def give_up(held):
 
 class AroundTest(QueueTestCase):
     def run_worker(self, handler, around, attempts=1, **options):
-        return self.work(handler, around=around, attempts=attempts, concurrency=2, **options)
+        options.setdefault("concurrency", 2)
+        return self.work(handler, around=around, attempts=attempts, **options)
 
     @contextmanager
     def transaction(self, held):
@@ -308,6 +309,45 @@ class AroundTest(QueueTestCase):
 
         add("before", "during")
         self.assertEqual(self.run_worker(handler, around), ["before"])
+
+    def wait_for_warning(self, logs, name):
+        self.wait_until(lambda: logs.output and f"'{name}' has waited" in logs.output[-1])
+
+    @slow
+    def test_worker_names_a_job_that_waits_for_a_lock_which_its_hook_has_leaked(self):
+        @contextmanager
+        def around(held):
+            if not lock.acquire(blocking=False):
+                self.wait_for_warning(logs, "good")
+            yield
+            lock.release()
+
+        lock = threading.Lock()
+        add("bad", "good")
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.run_worker(lambda held: {"good": 1}[held.name], around, ttl=1, concurrency=1)
+        self.assertEqual(self.jobs(), [("bad", "given up", 1), ("good", "done", 1)])
+
+    @slow
+    def test_worker_warns_once_of_a_slow_rollback_and_not_of_a_slow_handler(self):
+        @contextmanager
+        def around(held):
+            try:
+                yield
+            finally:
+                self.endings.append(len(logs.output))
+                self.wait_for_warning(logs, "job")
+                threading.Event().wait(0.3)
+                self.endings.append(len(logs.output))
+
+        def handler(held):
+            held.lost.wait(1.3)
+            raise KeyboardInterrupt
+
+        add("job")
+        with self.assertLogs("leasekit", "WARNING") as logs, self.assertRaises(KeyboardInterrupt):
+            self.run_worker(handler, around, ttl=1)
+        self.assertEqual(self.endings, [0, 1])
 
     def test_hook_that_is_not_callable_is_refused_before_any_job(self):
         add("job")

@@ -45,6 +45,35 @@ async def coroutine(held):
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # background processes ignore SIGINT
 """
+LATE_REQUESTS = """
+from contextlib import contextmanager
+from leasekit import GiveUp, Retry
+logging.basicConfig(stream=sys.stdout)
+
+def give_up_then_clean_up(held):
+    try:
+        raise GiveUp
+    finally:
+        handler(held)
+
+def postpone_when_stopped(held):
+    handler(held)
+    raise Retry(3600)
+
+async def give_up_then_await(held):
+    try:
+        raise GiveUp
+    finally:
+        say("started")
+        await asyncio.Event().wait()
+
+@contextmanager
+def give_up_in_hook(held):
+    try:
+        yield
+    except ZeroDivisionError:
+        give_up_then_clean_up(held)
+"""
 # Each call, and the number of jobs that it runs at once.
 CALLS = (
     ("work(handler, {})", 1),
@@ -226,6 +255,22 @@ def stuck(held):
         process = self.start(setup + "work(handler, forever=True)", 1)
         process.terminate()
         self.assertRegex(" ".join(self.end(process)[1]), "WARNING.*'a' will run again.*grace")
+
+    def test_request_that_sigterm_discards_is_reported(self):
+        add("a")
+        for call, is_reported in (
+            ("work(give_up_then_clean_up, forever=True)", True),
+            ("work(postpone_when_stopped, concurrency=2)", True),
+            ("asyncio.run(coroutines.work(give_up_then_await, forever=True))", True),
+            ("work(lambda held: 1 / 0, around=give_up_in_hook, forever=True)", True),
+            ("work(lambda held: int(handler(held)), forever=True)", False),
+        ):
+            with self.subTest(call):
+                process = self.start(LATE_REQUESTS + call, 1)
+                process.terminate()
+                output = " ".join(self.end(process)[1])
+                self.assertEqual("GiveUp or Retry" in output, is_reported, output)
+                self.assertEqual(self.jobs(), [("a", "open", 0)])
 
     def test_concurrent_worker_without_grace_stops_its_handlers_at_once(self):
         add("a", "b")
