@@ -143,5 +143,5 @@ def work(
         if concurrency > 1:
             return worker.run(ThreadExecutor(call))
         executor = InlineExecutor(worker, call)
-        with executor.watching():
+        with executor.watching(has_hook=around is not None):
             return worker.run(executor)

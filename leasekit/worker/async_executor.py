@@ -147,9 +147,12 @@ class AsyncExecutor:
             task.result()
         except asyncio.CancelledError as error:
             # If all tasks were cancelled at once, `run` has noticed by now.
-            is_ours = self._is_stopping or attempt in self._timed_out
-            stopped = exits.stopped()._replace(error=error)  # it can have replaced a `GiveUp`
-            self._end(attempt, stopped if is_ours else handlers.exit_of_exception(error))
+            if self._is_stopping and attempt.verdict is None:  # it can have replaced a `GiveUp`
+                self._end(attempt, exits.stopped()._replace(error=error))
+            elif self._is_stopping or attempt in self._timed_out:
+                self._end(attempt, exits.stopped())  # `error` would keep the handler's variables
+            else:
+                self._end(attempt, handlers.exit_of_exception(error))
         except BaseException as error:  # an interrupt just outside the handler
             self._end(attempt, exits.stopped(error))
         self._timed_out.discard(attempt)

@@ -212,7 +212,7 @@ class Attempt:
             self.calls.in_hook_since = math.inf
             self._worker.reporter.warning(
                 f"{quoted(self.name)} has waited for its hook for more than {ttl:g} s; "
-                "in `around`, release locks in `finally`, and give blocking calls a timeout"
+                "look for a lock that is not released in `finally`, or a blocked event loop"
             )
 
     def _keep_failure(self) -> None:

@@ -97,9 +97,13 @@ def _start_hook_clock(held: Held) -> None:
     gate_of(held).calls.in_hook_since = time.monotonic()
 
 
-def _stop_hook_clock_until_exit(held: Held, stack: ExitStack | AsyncExitStack) -> None:
-    gate_of(held).calls.in_hook_since = math.inf
+def _admit_handler(held: Held, stack: ExitStack | AsyncExitStack) -> None:
+    """Stop the hook's clock until its exit. Raise an exception if the hook has entered too late."""
+    gate = gate_of(held)
+    gate.calls.in_hook_since = math.inf
     stack.callback(_start_hook_clock, held)
+    if error := gate.find_failure():
+        raise error
 
 
 def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
@@ -122,7 +126,7 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         stack = ExitStack()
         try:
             stack.enter_context(hook(held))
-            _stop_hook_clock_until_exit(held, stack)
+            _admit_handler(held, stack)
             for wrapper in django_connections.list_wrappers():
                 if wrapper.in_atomic_block and "set_rollback" not in vars(wrapper):  # not watched
                     gate_of(held).end_checks[wrapper] = django_connections.watch_writes(wrapper)
@@ -172,7 +176,7 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
                 await stack.enter_async_context(manager)
             else:
                 stack.enter_context(manager)
-            _stop_hook_clock_until_exit(held, stack)
+            _admit_handler(held, stack)
             value = await call_handler(held)
             # A synchronous hook can have a lock or a connection that no other task may meet.
             may_suspend = isinstance(manager, AbstractAsyncContextManager)

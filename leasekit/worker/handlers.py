@@ -36,7 +36,7 @@ RETURNED_LATE: Final = (
     "set grace to the time that running jobs need after SIGTERM"
 )
 HOOK_INTERRUPTED: Final = "its hook was interrupted after the handler, and may have committed"
-REQUEST_DISCARDED: Final = "the worker stopped before GiveUp or Retry could take effect"
+REQUEST_DISCARDED: Final = "the worker stopped while GiveUp or Retry was being handled"
 
 
 class LimitExceeded(SystemExit):

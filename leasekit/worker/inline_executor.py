@@ -46,15 +46,18 @@ class InlineExecutor(Executor):
         self._watchdog = threading.Thread(target=self._watch, name="leasekit-watchdog", daemon=True)
 
     @contextmanager
-    def watching(self) -> Iterator[None]:
-        """Run the watchdog."""
+    def watching(self, *, has_hook: bool) -> Iterator[None]:
+        """Run the watchdog if the worker has a limit or a hook, or can handle SIGTERM."""
+        settings = self._worker.settings
+        has_limit = settings.limit_seconds is not None
         with ExitStack() as cleanup:
-            if self._worker.settings.limit_seconds is not None and _can_use_signal():
+            if has_limit and _can_use_signal():
                 cleanup.callback(signal.signal, signal.SIGURG, signal.SIG_DFL)
                 signal.signal(signal.SIGURG, self._on_signal)
                 self._thread_id = threading.get_ident()
-            cleanup.callback(self.stop)
-            start_with_signals_blocked(self._watchdog)
+            if has_limit or has_hook or settings.forever or settings.grace_seconds is not None:
+                cleanup.callback(self.stop)
+                start_with_signals_blocked(self._watchdog)
             yield
 
     def submit(self, attempt: Attempt) -> None:

@@ -10,11 +10,13 @@ from contextvars import copy_context
 from unittest import mock
 
 from leasekit import (
+    Cancelled,
     EffectUnknown,
     GiveUp,
     NotPerformed,
     Retry,
     add,
+    cancel,
     coroutines,
     forget,
     hold,
@@ -309,6 +311,22 @@ class AroundTest(QueueTestCase):
 
         add("before", "during")
         self.assertEqual(self.run_worker(handler, around), ["before"])
+
+    @slow
+    def test_handler_does_not_start_if_its_attempt_has_ended_while_its_hook_waited(self):
+        @contextmanager
+        def around(held):
+            if held.name == "cancelled":
+                cancel(held.name)
+            held.lost.wait(TIMEOUT_SECONDS)
+            with self.transaction(held):
+                yield
+
+        started = []
+        for name, options in ("cancelled", {"ttl": 1}), ("timed out", {"limit": 0.5}):
+            add(name)
+            self.run_worker(started.append, around, concurrency=1, **options)
+        self.assertEqual((started, self.endings), ([], [Cancelled, TimeoutError]))
 
     def wait_for_warning(self, logs, name):
         self.wait_until(lambda: logs.output and f"'{name}' has waited" in logs.output[-1])

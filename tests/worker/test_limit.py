@@ -2,6 +2,7 @@
 
 import asyncio
 import builtins
+import gc
 import os
 import signal
 import socket
@@ -237,6 +238,25 @@ class LimitTest(QueueTestCase):
         self.assertEqual(cancelled, [(True, [])])
         self.assertEqual(self.events("hang"), ["started", "timed_out", "given_up"])
         self.assertEqual(self.jobs("state"), [("given up",), ("done",)])
+
+    def test_timed_out_coroutine_drops_a_generator_that_holds_a_lock(self):
+        async def rows():
+            async with lock:
+                yield
+
+        async def handler(held):
+            stream = rows()
+            async for _ in stream:
+                await asyncio.sleep(TIMEOUT_SECONDS if held.name == "a" else 0)
+
+        lock = asyncio.Lock()
+        self.addCleanup(gc.enable)
+        gc.disable()
+        add("a", "b")
+        worker = coroutines.work(handler, limit=LIMIT_SECONDS, attempts=1, concurrency=1)
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.assertEqual(asyncio.run(worker), ["a"])
+        self.assertNotIn("Traceback", " ".join(logs.output))
 
     def test_coroutine_that_ignores_its_cancellation_gives_up_its_slot(self):
         order = []

@@ -264,11 +264,8 @@ class AttemptsTest(QueueTestCase):
         add("a")
         before = set(threading.enumerate())
 
-        def is_renewing():
-            return any("renewal" in each.name for each in set(threading.enumerate()) - before)
-
         def fail_once_renewing(*_, **__):
-            self.wait_until(is_renewing)
+            self.wait_until(lambda: len(set(threading.enumerate()) - before) == 1)
             raise sqlite3.DatabaseError("malformed")
 
         with mock.patch("leasekit.worker.attempt.open_output", fail_once_renewing):

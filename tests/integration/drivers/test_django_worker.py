@@ -143,6 +143,19 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
         for job in status().jobs:
             self.assertIn("nested atomic block", job.reason)
 
+    def test_effect_that_writes_in_the_transaction_of_its_hook_gets_one_warning(self):
+        def handler(held):
+            held.effect("read", lambda key: bool(self.django.execute("SELECT 1")))
+            self.django.insert(held.name)
+            held.effect("charge", lambda key: [self.django.insert(each) for each in "xy"])
+
+        self.configure()
+        add("job", queue="effects")
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.work(handler, around=lambda held: self.django.begin(), queue="effects")
+        (message,) = logs.output
+        self.assertIn("'charge' has written", message)
+
     def test_hook_commits_after_an_error_in_a_savepoint(self):
         self.configure()
         self.assertEqual(self.work_in_transaction(lambda name: self.catch_error()), [])
