@@ -85,10 +85,11 @@ class AsyncExecutor:
         elif task.cancel():
             attempt.interrupt()
 
-    def _check_task(self, attempt: Attempt, task: asyncio.Task[None] | None) -> Exception | None:
+    def _check_task(self, attempt: Attempt) -> Exception | None:
         """A handler or a hook can return although its task was cancelled, before `run` notices."""
         if self._waiter.cancelled() and self._sentinel.cancelled():
             attempt.client.cancellation.is_interrupted = True
+        task = asyncio.current_task(self._loop)  # its frames must not keep it, in a reference cycle
         will_cancel = getattr(task, "_must_cancel", False)  # no public method predicts that
         return RuntimeError("the handler has cancelled its own task") if will_cancel else None
 
@@ -119,7 +120,7 @@ class AsyncExecutor:
 
     async def _run_attempt(self, attempt: Attempt) -> None:
         """End the attempt at once, because other tasks can delay a callback past the limit."""
-        check = partial(self._check_task, attempt, asyncio.current_task())
+        check = partial(self._check_task, attempt)
         gate_of(attempt.held).end_checks[self] = check  # before the hook ends
         self._end(attempt, await self._run_handler(attempt.held, check))
 
