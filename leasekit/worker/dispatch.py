@@ -13,7 +13,7 @@ from contextlib import (
     ExitStack,
     suppress,
 )
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from leasekit.backends.base import Session, clock
 from leasekit.backends.retry import DATABASE_ERRORS
@@ -21,13 +21,19 @@ from leasekit.callables import check_function
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects.intents import list_open_intents
 from leasekit.errors import EffectUnknown, GiveUp, Retry
+from leasekit.events.logger import get_logger
 from leasekit.holds.held import Held, enter_work, gate_of
-from leasekit.jobs.names import check_queue_name
+from leasekit.jobs.names import check_queue_name, quoted
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.client import loss_error
 from leasekit.worker import django_connections, exits
 from leasekit.worker.handlers import check_has_run
+
+WRITE_IN_STEP: Final = (
+    "%s may have lost what %r wrote in the hook's transaction, because a replay does not repeat "
+    "a write that was rolled back; let the handler store the step's result"
+)
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]
@@ -123,18 +129,23 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
 
     def call_in_hook(held: Held, hook: Hook) -> object:
         _start_hook_clock(held)
-        stack = ExitStack()
+        stack, steps = ExitStack(), set[str]()
         try:
             stack.enter_context(hook(held))
             _admit_handler(held, stack)
             for wrapper in django_connections.list_wrappers():
                 if wrapper.in_atomic_block and "set_rollback" not in vars(wrapper):  # not watched
-                    gate_of(held).end_checks[wrapper] = django_connections.watch_writes(wrapper)
+                    check = django_connections.watch_writes(wrapper, steps)
+                    gate_of(held).end_checks[wrapper] = check
             value = call_handler(held)
             stack.__exit__(*run_synchronously(_exit_arguments(held, is_async=False)))
         except BaseException:
             # In a `with` statement, the hook could suppress the error and so complete the job.
-            stack.__exit__(*sys.exc_info())
+            try:
+                stack.__exit__(*sys.exc_info())
+            finally:
+                if steps:
+                    get_logger().warning(WRITE_IN_STEP, quoted(held.name), min(steps))
             raise
         return value
 

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from leasekit.backends.base import LIBPQ_IN_ERROR
 from leasekit.effects.calls import enclosing_calls
-from leasekit.events.logger import get_logger
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import Task
@@ -26,10 +25,6 @@ NOT_WRITES: Final = "SELECT", "SET", "SAVEPOINT", "RELEASE", "ROLLBACK"
 CANNOT_COMMIT: Final = (
     "Django cannot commit the handler's writes, because the handler closed the connection "
     "or caught an error outside a nested atomic block"
-)
-WRITE_IN_STEP: Final = (
-    "%r has written in the hook's transaction; if that rolls back, a replay will not repeat the "
-    "write, so let the handler store the step's result instead"
 )
 
 
@@ -87,22 +82,20 @@ class SharedDjangoConnections:
             await import_module("asgiref.sync").sync_to_async(_close_broken)()
 
 
-def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
+def watch_writes(wrapper: Any, steps: set[str]) -> Callable[[], Exception | None]:
     """Return a check of whether the open `atomic` block will discard the writes that follow.
 
     Django does that in silence after an error, and sets the same flag for `set_rollback`.
+    `steps` receives the names of the effects and tools that write.
     """
     depth, has_writes = len(wrapper.savepoint_ids), False
-    known_steps = {each.source for each in enclosing_calls.get()}
 
     def execute(call: Callable[..., object], statement: object, *arguments: object) -> object:
         nonlocal has_writes
         result = call(statement, *arguments)
-        if not str(statement).lstrip().upper().startswith(NOT_WRITES):
+        if not str(statement).lstrip("( \t\r\n").upper().startswith(NOT_WRITES):
             has_writes = True
-            for step in {each.source for each in enclosing_calls.get()} - known_steps:
-                known_steps.add(step)
-                get_logger().warning(WRITE_IN_STEP, step)
+            steps.update(each.source for each in enclosing_calls.get())
         return result
 
     def set_rollback(rollback: bool) -> None:

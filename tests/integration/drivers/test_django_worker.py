@@ -11,6 +11,7 @@ from asgiref.sync import sync_to_async
 from django.db import DatabaseError, connections, transaction
 
 from leasekit import add, coroutines, result, sql, status
+from leasekit.agents import current
 from tests.integration.support.applications import DjangoApplication, PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -143,18 +144,19 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
         for job in status().jobs:
             self.assertIn("nested atomic block", job.reason)
 
-    def test_effect_that_writes_in_the_transaction_of_its_hook_gets_one_warning(self):
-        def handler(held):
-            held.effect("read", lambda key: bool(self.django.execute("SELECT 1")))
-            self.django.insert(held.name)
-            held.effect("charge", lambda key: [self.django.insert(each) for each in "xy"])
+    def test_worker_warns_if_its_hook_rolls_back_the_write_of_an_effect(self):
+        def end(name):
+            current().effect("ask", lambda key: bool(self.django.execute("(SELECT 1)")))
+            if name != "b":
+                current().effect("charge", lambda key: self.django.insert(f"receipt {name}"))
+            if name != "c":
+                raise ValueError
 
         self.configure()
-        add("job", queue="effects")
         with self.assertLogs("leasekit", "WARNING") as logs:
-            self.work(handler, around=lambda held: self.django.begin(), queue="effects")
-        (message,) = logs.output
-        self.assertIn("'charge' has written", message)
+            self.work_in_transaction(end)
+        (message,) = (line for line in logs.output if "may have lost" in line)
+        self.assertRegex(message, "'a'.*'charge'")
 
     def test_hook_commits_after_an_error_in_a_savepoint(self):
         self.configure()
