@@ -13,7 +13,16 @@ from tests.support.supervisor import Supervisor, WorkerProcess
 
 PROCESSES = multiprocessing.get_context("forkserver")
 # Importing these takes seconds.
-PROCESSES.set_forkserver_preload([workers.__name__, "openai.resources", "anthropic.resources"])
+PROCESSES.set_forkserver_preload(
+    [
+        workers.__name__,
+        "anthropic.resources",
+        "openai.resources.chat.chat",
+        "openai.resources.responses.responses",
+        "leasekit.agents.clients",
+        "leasekit.backends.postgres",
+    ]
+)
 TTL_SECONDS = 2
 MAX_PAUSE_SECONDS = 12  # a worker that is paused inside a transaction blocks its successor
 TIMEOUT_SECONDS = 90
