@@ -191,6 +191,7 @@ class RetryTest(HoldTestCase):
             self.assertRaises(KeyboardInterrupt, work, interrupt, output=self.folder / "{name}")
         self.assertEqual(self.time.now, 1)
 
+    @slow
     def test_worker_requeues_its_job_after_waiting_one_second_for_the_output_file(self):
         for owner, name in (grants, "claim"), (LeaseTable, "get"):
             method = getattr(owner, name)

@@ -86,6 +86,7 @@ class ArgumentsTest(CommandTest):
             self.assertEqual(process.communicate(timeout=TIMEOUT_SECONDS)[1], "")
             self.assertEqual(process.returncode, 128 + signal.SIGPIPE)
 
+    @slow
     def test_full_disk_on_stdout_is_reported(self) -> None:
         if not os.path.exists("/dev/full"):
             self.skipTest("there is no /dev/full")
@@ -123,6 +124,7 @@ class MessageTest(CommandTest):
             self.assertEqual((stderr.count("\n"), stderr[:8]), (1, "leases: "))
             self.assertTrue(stderr[:-1].isprintable(), stderr)
 
+    @slow
     def test_unencodable_characters_are_escaped(self) -> None:
         self.environment["PYTHONIOENCODING"] = "ascii"
         status, _, stderr = self.leases("run", "a", "отчёт")
@@ -138,6 +140,7 @@ class MessageTest(CommandTest):
         )
         os.close(write_fd)
 
+    @slow
     def test_internal_error_exits_125_with_a_traceback(self) -> None:
         program = patched_leases("run.hold = None")
         status, _, stderr = self.leases("run", "a", "true", program=program)
@@ -164,6 +167,7 @@ class MessageTest(CommandTest):
             self.assertIn("LEASES_DB", stderr)
         self.assertEqual(self.run_in_process("forget", "--before", "1d")[0], 2)
 
+    @slow
     def test_sigint_prints_no_traceback(self) -> None:
         with LeaseTable(self.db):
             program = patched_leases(INTERRUPT_RECONCILE)

@@ -76,6 +76,7 @@ class DetailsTest(CommandTest):
         self.assertEqual(self.on_terminal("status", "--json", "order")[1].count(value), 14)
         self.assertLess(len(self.on_terminal("status", "order")[1]), 6000)
 
+    @slow
     def test_control_characters_are_escaped(self):
         def handler(held):
             held.effect("\x1b[2J", lambda key: "\x9b2J")

@@ -67,6 +67,7 @@ class BeginEndTest(EditCommandTestCase):
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"zero\n{OLD}theirs and ours\n")
 
+    @slow
     def test_full_disk_during_a_conflict_loses_no_change(self) -> None:
         def fill_disk(source, target, copyfile=shutil.copyfile):
             if f".{copy.name}.begun" in str(target) and next(writes) >= successful_writes:
@@ -329,6 +330,7 @@ class MergeResultTest(EditCommandTestCase):
         with self.write_before_publishing("1\n"):
             self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (0, "1\n"))
 
+    @slow
     def test_git_configuration_is_ignored(self) -> None:
         self.environment["HOME"] = str(self.folder)
         subprocess.run(["git", "init", "-q", self.folder], env=self.environment, check=True)

@@ -41,6 +41,7 @@ class HealthTestCase(HistoryTestCase):
 
 
 class CheckTest(HealthTestCase):
+    @slow
     def test_repeatedly_blocked_job_passes_once_it_has_its_lock(self):
         def handler(held):
             checks.append(self.check())
@@ -56,6 +57,7 @@ class CheckTest(HealthTestCase):
         self.assertEqual(self.work(handler, attempts=1), [])
         self.assertEqual(checks, [0, 1, 1, 1, 1])
 
+    @slow
     def test_given_up_job_fails_the_check_until_it_is_handled(self):
         self.assertEqual(self.check(), 125)
         add("bad", "good")
@@ -70,6 +72,7 @@ class CheckTest(HealthTestCase):
         cancel("bad")
         self.assertEqual(self.check(), 0)
 
+    @slow
     def test_unknown_job_or_hold_fails_the_check(self):
         self.leave_intent(name="hold")
         self.assertEqual(self.check(), 1)
@@ -107,6 +110,7 @@ class CheckTest(HealthTestCase):
         self.work(succeed)
         self.assertEqual(self.check(), 0)
 
+    @slow
     def test_requeues_before_a_failure_or_for_a_shutdown_pass_the_check(self):
         add("job")
         self.run_until_stopped(OUTAGE, OUTAGE, OUTAGE, ValueError(), OUTAGE)
@@ -136,6 +140,7 @@ class CheckTest(HealthTestCase):
         if seconds:
             self.assertEqual(self.check("--max-age", str(seconds - 600)), 1)
 
+    @slow
     def test_age_counts_from_the_end_of_the_delay(self):
         add("job", delay=7200)
         self.clock.sleep(3600)

@@ -64,6 +64,7 @@ class AddTest(JobTestCase):
         names = "argument", "file", "bom", "stdin", "listed"
         self.assertEqual(self.run_jobs(), [(name, PAYLOAD) for name in names])
 
+    @slow
     def test_scalar_payloads_keep_their_values(self) -> None:
         texts = ["null", "false", "0", "-1", '""', '"@file"', "[]", '"\\ud800"']
         for number, text in enumerate(texts):
@@ -163,6 +164,7 @@ class ResultTest(JobTestCase):
         self.assertEqual(json.loads(stdout), value)
         self.assertTrue(stdout.removesuffix("\n").isprintable())
 
+    @slow
     def test_each_reason_for_having_no_result_has_its_exit_status(self) -> None:
         self.assert_fails(125, "result", "a")
         add("unstorable", "failed", "cancelled", db=self.address)
@@ -247,6 +249,7 @@ class CommandFilesTest(JobTestCase):
         outcome = self.work('echo "$LEASE_QUEUE $LEASE_NAME"', *queues)
         self.assertEqual(outcome, (0, "a a1\nb b1\na a2\n", ""))
 
+    @slow
     def test_missing_or_blank_result_is_null(self) -> None:
         scripts = "true", ': > "$LEASE_RESULT"', 'echo > "$LEASE_RESULT"'
         for number, script in enumerate(scripts):

@@ -138,6 +138,7 @@ class SelectionTest(RepairTestCase):
         self.assertEqual(self.names("waiting"), {"c"})
         self.assertRaises(ValueError, retry, "a", queue="mail")
 
+    @slow
     def test_names_come_from_standard_input(self):
         for subcommand, state in ("cancel", "cancelled"), ("retry", "waiting"):
             outcome = self.run_in_process(subcommand, "--stdin", stdin_text="\ufeffb\r\nx\r\nc\r\n")
@@ -227,6 +228,7 @@ class PastingTest(RepairTestCase):
 
 
 class ConflictTest(RepairTestCase):
+    @slow
     def test_printed_commands_end_the_conflict_without_another_call(self):
         def handler(held):
             @held.tool(once_per=["token"], repeat=True)
@@ -249,6 +251,7 @@ class ConflictTest(RepairTestCase):
         work(handler)
         self.assertEqual((self.names("done"), calls), ({"job"}, ["first"]))
 
+    @slow
     def test_conflict_of_an_earlier_attempt_is_not_offered_for_repair(self):
         def handler(held):
             @held.tool(once_per=[])

@@ -83,6 +83,7 @@ class SignalTest(ScriptTestCase):
         mask = 1 << (signal.SIGTSTP - 1)
         self.assertEqual(self.leases(*argv), (0, f"SigBlk:\t{mask:016x}\n", ""))
 
+    @slow
     def test_command_does_not_inherit_ignored_sigpipe(self) -> None:
         result = self.leases("run", "a", "--", "sh", "-c", "kill -PIPE $$; echo went on")
         self.assertEqual(result, (128 + signal.SIGPIPE, "", ""))

@@ -26,6 +26,7 @@ NOBODY_UID = 65534
 
 
 class StateTest(QueueTestCase):
+    @slow
     def test_states_follow_the_job_lifecycle(self) -> None:
         add("done", "bad", "ended", "died", "late", "new")
         cancel("ended")
@@ -181,6 +182,7 @@ os._exit(0)"""
                         status(db=self.db)
         connect.assert_called_once()
 
+    @slow
     def test_commands_that_must_not_touch_a_damaged_file_say_what_to_do(self):
         add("a", db=self.db)
         self.crash_during_a_write()
@@ -195,6 +197,7 @@ os._exit(0)"""
 class TableTest(CommandTest):
     """The table fits a terminal of 80 columns and 24 lines."""
 
+    @slow
     def test_nothing_is_truncated_when_piped_or_requested_by_name(self):
         names = [f"{number}/{'long' * 50}" for number in range(20)]
         add(*names, db=self.db)
@@ -251,6 +254,7 @@ class TableTest(CommandTest):
             ],
         )
 
+    @slow
     def test_long_queue_is_truncated_except_in_json(self) -> None:
         lines = self.add_and_show(*(f"report/{number}" for number in range(1200)))
         self.assertEqual(lines[0], "    1,200 waiting")
@@ -289,6 +293,7 @@ class TableTest(CommandTest):
         self.assertEqual(widths[:2], [80, 80])
         self.assertGreater(widths[2], 80)
 
+    @slow
     def test_names_and_done_option_select_the_jobs(self) -> None:
         self.run_in_process("add", "a", "b", "c")
         work(lambda _: None, db=self.db)

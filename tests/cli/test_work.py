@@ -251,6 +251,7 @@ class CancelTest(QueueCommandTestCase):
             self.assertEqual(self.run_in_process("cancel", "a", "b"), (125, "", message))
         self.assertEqual(len(cancel.mock_calls), 2)
 
+    @slow
     def test_cancel_and_retry_reject_completed_and_unknown_jobs(self) -> None:
         self.run_in_process("add", "a")
         self.run_in_process("work", "true")

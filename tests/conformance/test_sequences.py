@@ -386,6 +386,7 @@ class SoakTest(ScriptTest):
         self.assertIn("on a fresh store, so the sequence was not minimized:\n", printed)
         self.assertIn("\none  # 1\ntwo  # 2\n# expected: 3\n", printed)
 
+    @slow
     def test_custom_store_is_recreated_for_each_program(self) -> None:
         other: Any = types.SimpleNamespace(LeaseTable=LeaseTable, FencedSink=FencedSink)
         with mock.patch.object(soak, "load_store", lambda _: other):

@@ -41,6 +41,7 @@ class StoreOptionsTest(ScriptTest):
         self.assertIn("Ran 1 test in", stderr)
         self.assertIn("no contract test named 'No' applies", self.run_against("none", "No")[2])
 
+    @slow
     def test_python_only_class_is_reported_as_skipped(self) -> None:
         status, stdout, stderr = self.run_against("none", "ArgumentsTest")
         self.assertEqual(status, 2, stderr)  # no test remains to run

@@ -265,6 +265,7 @@ class BadDatabaseTest(DatabaseTest):
         for call in all_calls(self.path):
             self.assert_fails(call, "malformed")
 
+    @slow
     def test_read_only_mount_rejects_writes_and_keeps_the_data(self):
         table = self.table()
         self.fill()

@@ -140,6 +140,7 @@ class BusyTimeoutTest(DatabaseTest):
         self.assertGreaterEqual(time.now, 1006)
         self.assertEqual(self.stored_sink_rows(), [("r", 1, 0, 0, None)])
 
+    @slow
     def test_default_timeout_is_five_seconds(self):
         for write in (self.table().advance, self.sink().seal):
             other = self.begin_on_other_connection()

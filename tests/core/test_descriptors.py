@@ -81,6 +81,7 @@ print(sum(os.write(fd, b"x") for fd in reused))""")
         gc.collect()
         self.assertFalse(self.has_wal())
 
+    @slow
     def test_a_table_that_another_thread_frees_is_unpinned(self):
         output = self.run_script("""
 import os, threading
@@ -93,6 +94,7 @@ gc.collect()
 print(os.path.exists(sys.argv[1] + "-wal"))""")
         self.assertEqual(output, "False")
 
+    @slow
     def test_a_read_only_opener_pins_the_wal(self):
         real_open = os.open
 
@@ -116,6 +118,7 @@ print(os.path.exists(sys.argv[1] + "-wal"))""")
             run_in_thread(lambda: LeaseTable(self.path).close())
         self.assertEqual(unrelated & {call.args[0] for call in stat.call_args_list}, set())
 
+    @slow
     def test_without_ctypes_a_forked_child_refuses_all_inherited_databases(self):
         output = self.run_script("""
 import os

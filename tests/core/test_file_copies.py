@@ -159,6 +159,7 @@ with open(sys.argv[1] + "-shm", "r+b") as index:
             )
         self.assertEqual(output, "refused")
 
+    @slow
     def test_copy_after_a_switch_to_wal_mode_keeps_the_write_lock(self):
         self.table().close()
         self.stored("PRAGMA journal_mode = DELETE")

@@ -162,6 +162,7 @@ class HandoverTest(MultiprocessTestCase):
                     winners.append(winner)
                 self.assertEqual(set(winners), {"A", "B"})
 
+    @slow
     def test_a_failed_handover_waits_for_one_timeout(self):
         writers = []
 
@@ -176,6 +177,7 @@ class HandoverTest(MultiprocessTestCase):
                     self.fail("two writers hold the lock")
         self.assertTrue(1000.5 <= time.now < 1000.6, time.now)
 
+    @slow
     def test_a_commit_just_before_each_begin_does_not_starve_the_caller(self):
         def compete(sql):
             if sql.startswith("BEGIN"):
@@ -207,6 +209,7 @@ class HandoverTest(MultiprocessTestCase):
                 connection.close()
             self.assertEqual(self.run_script(PLAIN_WRITER_SCRIPT), "committed")
 
+    @slow
     def test_adding_jobs_keeps_the_write_lock(self):
         outcomes = []
 
@@ -239,6 +242,7 @@ class GateTest(MultiprocessTestCase):
         self.assertEqual(self.resources(), ["q", "r"])
         return errors[0]
 
+    @slow
     def test_the_first_open_excludes_other_processes(self):
         self.assertIn("locked", self.open_during("PRAGMA journal_mode", "WAL"))
 
@@ -325,6 +329,7 @@ os._exit(0)""")
                 self.assertFalse(writer.in_transaction)
         self.assertTrue(time.slept)
 
+    @slow
     def test_a_busy_gate_inside_a_block_is_not_a_self_deadlock(self):
         offset, length = leases.GATE_LOCK
         holds_gate = f"""
@@ -357,6 +362,7 @@ with open(sys.argv[1], "r+b") as file:
 
 @requires_linux
 class LastCloseTest(MultiprocessTestCase):
+    @slow
     def test_a_multithreaded_process_deletes_the_wal_while_all_clients_are_excluded(self):
         self.path = self.path.with_name("a%20?b#é.db")
         outcomes = []
@@ -393,6 +399,7 @@ class LastCloseTest(MultiprocessTestCase):
 
 @requires_linux
 class SnapshotTest(MultiprocessTestCase):
+    @slow
     def test_a_query_survives_a_checkpoint_after_its_read_lock_was_dropped(self):
         rewrite = """
 import sqlite3

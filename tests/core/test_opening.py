@@ -13,9 +13,11 @@ from unittest import mock
 import leases
 from leases import FencedSink, LeaseRow, LeaseTable
 from tests.support.core import PROJECT_ROOT, DatabaseTest, write_calls
+from tests.support.slow import slow
 
 
 class OpeningTest(DatabaseTest):
+    @slow
     def test_running_the_module_points_to_the_command(self):
         process = subprocess.run(
             [sys.executable, PROJECT_ROOT / "leases.py"], capture_output=True, text=True

@@ -128,6 +128,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
         tables = self.stored("SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")
         self.assertEqual((tables, len(self.resources())), ([("lease",)], 12))
 
+    @slow
     def test_end_of_block_waits_for_a_concurrent_writer(self):
         writer_script = """
 import sqlite3
@@ -144,6 +145,7 @@ with sqlite3.connect(sys.argv[1]) as other:
                         self.assertEqual(time.sleeps, 0)
         self.assertEqual((time.sleeps, self.resources()), (1, ["r"]))
 
+    @slow
     def test_idle_process_does_not_delay_a_commit(self):
         with self.background_script(KEEP_OPEN_SCRIPT), self.table() as table:
             with table.together():

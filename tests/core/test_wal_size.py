@@ -40,6 +40,7 @@ class AutomaticCheckpointWalTest(DatabaseTest):
         self.assertEqual(self.stored("SELECT count(*) FROM sink"), [(70,)])
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
+    @slow
     def test_ordinary_commits_never_truncate_the_wal(self):
         sink = self.sink()
         sizes = [self.write(sink, 100_000) for _ in range(160)]

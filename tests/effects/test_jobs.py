@@ -20,6 +20,7 @@ from leasekit import (
 from leasekit.jobs import transitions
 from leasekit.jobs.store import JobStore
 from tests.effects.support import EffectTestCase
+from tests.support.slow import slow
 
 
 class JobTestCase(EffectTestCase):
@@ -61,6 +62,7 @@ class UnknownStateTest(JobTestCase):
         self.assertEqual(self.work(handler), [])
         self.assertEqual((result("job"), len(self.calls)), ("found", 1))
 
+    @slow
     def test_check_that_fails_gets_the_remaining_attempts(self):
         def check(key):
             raise ConnectionError
@@ -129,6 +131,7 @@ class UnknownStateTest(JobTestCase):
         self.assertCountEqual(self.work(handler, concurrency=10, attempts=1), names[:5])
         self.assertEqual((status().counts["done"], len(self.calls)), (5, 10))
 
+    @slow
     def test_open_repeat_intents_are_exempt(self):
         add("ignored")
 
@@ -151,6 +154,7 @@ class UnknownStateTest(JobTestCase):
             pass
         self.assert_job("unknown", 1)
 
+    @slow
     def test_cancel_does_not_clear_the_intent(self):
         self.make_unknown()
         cancel("job")
@@ -227,6 +231,7 @@ class ResolveTest(JobTestCase):
         self.assertEqual(self.work(self.mail, attempts=1), [])
         self.assertEqual((result("job"), len(self.calls)), ({"a": 1, "b": 2}, 1))
 
+    @slow
     def test_again_permits_one_call_however_often_it_is_typed(self):
         self.make_unknown()
         for _ in range(2):
@@ -237,6 +242,7 @@ class ResolveTest(JobTestCase):
         self.work(self.fail)
         self.assertEqual(self.calls, self.calls[:1] * 2)
 
+    @slow
     def test_command_does_not_apply_to_the_next_job_of_the_same_name(self):
         self.make_unknown()
         resolve("job", "mail", attempt=1, again=True)

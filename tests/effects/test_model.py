@@ -147,9 +147,11 @@ class EffectModelControlTest(unittest.TestCase):
     def test_requiring_an_unexpired_lease_refuses_a_paused_worker(self):
         self.find(PAUSES, mutants.requires_unexpired_lease, Violation.CURRENT_REFUSED)
 
+    @slow
     def test_second_receipt_must_not_replace_the_first(self):
         self.find(REPEAT, mutants.last_result_stands, Violation.RESULT_CHANGED)
 
+    @slow
     def test_clearing_after_any_exception_causes_a_duplicate(self):
         self.find(TAKEOVERS, mutants.any_exception_clears)
 

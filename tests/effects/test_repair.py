@@ -17,6 +17,7 @@ from leasekit import (
     status,
 )
 from tests.effects.support import EffectTestCase
+from tests.support.slow import slow
 
 
 class StepTestCase(EffectTestCase):
@@ -42,6 +43,7 @@ class CorrectionTest(StepTestCase):
         self.work(self.read_receipt, attempts=1)
         self.assert_job("given up", 1)
 
+    @slow
     def test_correction_requeues_the_job_and_permits_no_call(self):
         self.supply_null()
         self.resolve(done={"id": "wrong"})
@@ -50,18 +52,21 @@ class CorrectionTest(StepTestCase):
         self.work(self.read_receipt)
         self.assertEqual((result("job"), len(self.calls)), ("m-1", 1))
 
+    @slow
     def test_null_that_an_older_release_supplied_can_be_corrected(self):
         self.supply_null()
         self.execute("UPDATE leases_effect SET call_id = 'unmarked'")
         self.resolve(done={"id": "m-1"})
         self.assertEqual(self.step().result, {"id": "m-1"})
 
+    @slow
     def test_repeating_the_first_command_does_not_undo_a_correction(self):
         self.supply_null()
         self.resolve(done={"id": "m-1"})
         self.assertRaises(ValueError, self.resolve, done=None)
         self.assertEqual(self.step().result, {"id": "m-1"})
 
+    @slow
     def test_result_is_final_once_the_job_is_done(self):
         self.supply_null()
         self.resolve(done={"id": "m-1"})
@@ -70,6 +75,7 @@ class CorrectionTest(StepTestCase):
         self.assertRaises(ValueError, self.resolve, done={"id": "m-2"})
         self.assertEqual(self.step().result, {"id": "m-1"})
 
+    @slow
     def test_result_of_a_call_cannot_be_corrected_even_after_a_resolve(self):
         self.work(self.read_receipt, attempts=1)
         self.resolve(again=True)
@@ -108,6 +114,7 @@ class MissingResultTest(StepTestCase):
         self.assertRaises(ValueError, self.resolve, again=True)
         self.assertEqual((self.step().state, len(self.calls)), ("done", 1))
 
+    @slow
     def test_retry_calls_again_only_a_repeatable_step_without_a_result(self):
         def handler(send, held):
             held.effect("stored", self.send, repeat=True)
@@ -120,6 +127,7 @@ class MissingResultTest(StepTestCase):
         self.work(partial(handler, self.send))
         self.assertEqual((result("job"), self.calls[3:]), ("receipt 4", [self.calls[2]]))
 
+    @slow
     def test_again_frees_only_a_repeatable_step_of_a_hold(self):
         with self.failing_hold("hold") as held:
             for step, repeat in ("once", False), ("repeatable", True):

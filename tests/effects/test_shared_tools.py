@@ -14,6 +14,7 @@ from leasekit.agents import current, tool
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.slow import slow
 
 
 class SharedToolTest(EffectTestCase):
@@ -133,6 +134,7 @@ class SharedToolTest(EffectTestCase):
             run_job(lambda held: [*map(switch_heating, ["on", "off", "on"])])
         self.assertIn("switch_heating", logs.output[0])
 
+    @slow
     def test_loop_that_only_polls_one_step_gives_up(self):
         def read_status():
             return "pending"

@@ -60,6 +60,7 @@ class ReplayTest(EffectTestCase):
             held.effect("mail", self.send, repeat=True)
         self.assertEqual(self.calls[0], self.calls[1])
 
+    @slow
     def test_first_call_returns_the_same_value_as_a_replay(self):
         largest = "x" * (MAX_JSON_BYTES - 2)
         cases = ({1: (2, "é\0\ud800")}, {"1": [2, "é\0\ud800"]}), (None, None), (largest, largest)
@@ -75,6 +76,7 @@ class ReplayTest(EffectTestCase):
             with self.failing_hold(text) as held:
                 self.assertEqual(held.effect(text, self.send), "receipt 1")
 
+    @slow
     def test_result_that_cannot_be_stored_causes_no_second_call(self):
         for name, value in ("object", object()), ("large", "x" * MAX_JSON_BYTES):
             function = mock.Mock(return_value=value)

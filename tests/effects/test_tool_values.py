@@ -38,6 +38,7 @@ from leasekit import (
 from leasekit.effects import store
 from leasekit.events.logger import warn_once
 from tests.effects.support import EffectTestCase, ValueTestCase
+from tests.support.slow import slow
 
 DAY = datetime.date(2027, 1, 4)
 Room = enum.Enum("Room", {"SMALL": 1, "LARGE": 2})
@@ -98,6 +99,7 @@ class Connection:
 
 
 class ArgumentTest(ValueTestCase):
+    @slow
     def test_equal_values_of_the_types_that_frameworks_build_are_one_step(self):
         groups = [
             [DAY, datetime.date(2027, 1, 4)],
@@ -129,6 +131,7 @@ class ArgumentTest(ValueTestCase):
             replies = [{self.book(held, value) for value in group} for group in groups]
         self.assertEqual(replies, [{number + 1} for number in range(len(groups))])
 
+    @slow
     def test_different_values_with_the_same_json_are_a_conflict(self):
         self.assert_conflict(DAY, DAY.isoformat())
         self.assert_conflict(Room.SMALL, Colour.RED)
@@ -158,6 +161,7 @@ class ArgumentTest(ValueTestCase):
             self.assertRaises(KeyError, pay, Charge(9))
             pay(Refund(9))
 
+    @slow
     def test_argument_that_cannot_be_compared_decides_before_the_call(self):
         circular, lines = [], iter(["one"])
         circular.append(circular)
@@ -252,6 +256,7 @@ class ArgumentTest(ValueTestCase):
 
         self.assert_refused(lambda held: self.book(held, {"a": [Order()]}), "Order.id")
 
+    @slow
     def test_timestamp_is_refused_in_once_per_if_it_is_from_this_attempt(self):
         def pause_before_second_reading():
             time.sleep(next(pauses, 0))
@@ -321,6 +326,7 @@ class ReleaseTest(EffectTestCase):
         self.assertRaises(KeyError, self.call, send, "ada", "bad")
         self.call(send, "ada")
 
+    @slow
     def test_new_parameter_is_no_conflict_while_it_has_its_default(self):
         def send(to, body="hello", *files, cc=None, day=DAY, **headers):
             self.fail()
@@ -373,6 +379,7 @@ class RenamedStepTest(EffectTestCase):
         self.assertRaisesRegex(GiveUp, "may have made", self.attempt, *values, **options)
         self.assertEqual(self.calls, calls)
 
+    @slow
     def test_value_that_a_release_converts_stops_the_call(self):
         longer = make_dataclass("Charge", ["amount", ("currency", str, "EUR")])
         for number, (old, new) in enumerate(
@@ -401,6 +408,7 @@ class RenamedStepTest(EffectTestCase):
                     self.attempt(first, name=name)
                     self.assert_stops(second, name=name)
 
+    @slow
     def test_other_calls_continue_although_an_attempt_skips_the_earlier_ones(self):
         pairs = [
             (["007", 1], ["7", "1"]),
@@ -420,6 +428,7 @@ class RenamedStepTest(EffectTestCase):
                 self.attempt(each, name=str(number))
         self.assertEqual(self.calls, [each for pair in pairs for each in pair])
 
+    @slow
     def test_operator_decides_whether_a_similar_call_was_made(self):
         self.attempt("1", "2", repeat=True)
         self.assert_stops(1, repeat=True)
@@ -429,6 +438,7 @@ class RenamedStepTest(EffectTestCase):
         resolve("job", "book(what=2)", attempt=1, again=True)
         self.assertEqual(self.attempt(1, 2, 3), ["first", 3, 4])
 
+    @slow
     def test_id_that_a_dataclass_can_generate_stops_an_otherwise_equal_call(self):
         @dataclass
         class Order:
@@ -486,6 +496,7 @@ class RenamedStepTest(EffectTestCase):
         self.assertRaises(NotPerformed, self.attempt, "1", 1, refuses=True)
         self.assertEqual(self.attempt(1), [2])
 
+    @slow
     def test_earlier_step_keeps_its_refusals_and_conflicts_after_a_change_of_once_per(self):
         self.assertRaises(NotPerformed, self.attempt, 150, once_per=[], refuses=True)
         self.attempt(100, once_per=[])
@@ -556,12 +567,14 @@ class ResultTest(ValueTestCase):
         self.addCleanup(sys.modules.update, {"pydantic": before} if before else {})
         self.addCleanup(sys.modules.pop, "pydantic")
 
+    @slow
     def test_result_is_rebuilt_from_the_annotation(self):
         self.assert_replays(Receipt, RECEIPT)
         self.assert_replays(list[Charge] | None, [Charge(1.5)])
         self.assert_replays(Charge | str, Charge(1))
         self.assert_replays(datetime.date, DAY)
 
+    @slow
     @unittest.skipUnless(available_timezones(), "it requires the time zone database")
     def test_time_keeps_its_zone(self):
         @dataclass(frozen=True)
@@ -576,6 +589,7 @@ class ResultTest(ValueTestCase):
         self.assert_replays(set[datetime.datetime], {start.replace(day=1)})
         self.assert_replays(datetime.datetime, datetime.datetime.min.replace(tzinfo=start.tzinfo))
 
+    @slow
     def test_json_result_stays_as_it_is_whatever_the_annotation(self):
         class Reply(TypedDict):
             amount: int
@@ -615,6 +629,7 @@ class ResultTest(ValueTestCase):
 
             self.assertEqual(open_ticket(), Ticket(1))
 
+    @slow
     def test_result_that_comes_back_different_is_not_stored(self):
         for annotation, value in (
             (Charge, LateCharge(5)),
@@ -626,6 +641,7 @@ class ResultTest(ValueTestCase):
             with self.subTest(annotation), self.assertRaises(EffectResultUnavailable):
                 self.pay(annotation, value, repr(annotation))
 
+    @slow
     def test_annotation_that_cannot_work_decides_before_the_call(self):
         @dataclass
         class Session:

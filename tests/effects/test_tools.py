@@ -130,6 +130,7 @@ class ConflictTest(ToolTestCase):
             self.mailer(held, **options)("ada", body)
         self.assertEqual(caught.exception.parameters, ["body"])
 
+    @slow
     def test_job_is_given_up_and_continues_once_the_result_is_accepted(self):
         def handler(held):
             with suppress(Exception):
@@ -159,6 +160,7 @@ class ConflictTest(ToolTestCase):
         self.assert_conflict(check=lambda key: "found")
         self.assertEqual(len(self.calls), 1)
 
+    @slow
     def test_resolving_as_done_keeps_the_arguments_and_again_frees_them(self):
         self.time_out()
         self.assertRaises(ValueError, resolve, "job", STEP, attempt=1, accept=True)
@@ -170,6 +172,7 @@ class ConflictTest(ToolTestCase):
         with self.hold() as held:
             self.assertEqual(self.mailer(held)("ada", "second"), "found")
 
+    @slow
     def test_late_receipt_does_not_pass_for_that_of_other_arguments(self):
         def stall():
             resolve("job", STEP, attempt=1, again=True)
@@ -210,6 +213,7 @@ class RefusalTest(ToolTestCase):
         self.calls.clear()
         return caught.exception
 
+    @slow
     def test_replay_raises_the_same_exception_without_a_call(self):
         for error in NotPerformed("down"), ConnectionRefusedError(111, "no"), Rejected(code=429):
             replayed = self.replay(error, repr(error))
@@ -245,6 +249,7 @@ class RefusalTest(ToolTestCase):
 
 
 class DecisionTest(ToolTestCase):
+    @slow
     def test_caught_decision_ends_the_attempt_and_admits_no_further_call(self):
         def lose_lease(held):
             cancel(held.name)

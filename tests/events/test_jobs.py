@@ -21,6 +21,7 @@ from leasekit.worker.loop import Worker
 from tests.events.support import HistoryTestCase, fail
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import succeed
+from tests.support.slow import slow
 
 
 class JobHistoryTest(HistoryTestCase):
@@ -54,6 +55,7 @@ class JobHistoryTest(HistoryTestCase):
         self.assertEqual(self.kinds("job"), ["started", "timed_out", "given_up"])
         self.assertEqual(self.kinds("taken"), ["started", "taken_over", "succeeded", "timed_out"])
 
+    @slow
     def test_stale_attempt_is_rejected_however_it_ends(self):
         def interrupt(held):
             raise KeyboardInterrupt
@@ -138,6 +140,7 @@ class JobHistoryTest(HistoryTestCase):
         self.work(self.fail, output=self.folder / "{name}")
         self.assertEqual(self.kinds(), ["started", "failed", "given_up"])
 
+    @slow
     def test_lost_reply_does_not_repeat_an_event(self):
         for kind, handler, expected in (
             ("started", succeed, ["started", "succeeded"]),
@@ -188,6 +191,7 @@ class JobHistoryTest(HistoryTestCase):
         for rest in "@db/jobs", "port=1", "psql", "&y=1":
             self.assertIn(rest, history()[3].detail)
 
+    @slow
     def test_any_error_message_can_be_recorded(self):
         for message in "x" * 10**6, "nul \0", "surrogate \udc80", "%s {name} '; --", "a://u:p@h":
             with suppress(OSError), hold("a"):
@@ -201,6 +205,7 @@ class JobHistoryTest(HistoryTestCase):
 
 
 class OperatorHistoryTest(HistoryTestCase):
+    @slow
     def test_actions_that_change_nothing_are_not_recorded(self):
         add("job")
         retry("job")

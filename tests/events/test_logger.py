@@ -80,6 +80,7 @@ class LoggerTest(HistoryTestCase):
             self.assertTrue(line.isprintable(), line)
         self.assertNotIn("SECRET", repr([vars(record) for record in logs.records]))
 
+    @slow
     def test_routine_events_do_not_import_logging(self):
         program = "import leasekit, sys\nwith leasekit.hold('a', db=sys.argv[1]): pass\n"
         program += "print('logging' in sys.modules)"

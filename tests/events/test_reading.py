@@ -29,6 +29,7 @@ class SelectionTest(HistoryTestCase):
         query = "SELECT name FROM {tables} WHERE name = 'leases_event'", {}
         self.assertEqual(session.read(query).results, [[]])
 
+    @slow
     def test_names_are_merged_in_order_across_pages(self):
         names = ["a", "b", "c"] * 1100
         self.record(*names)
@@ -86,6 +87,7 @@ class SelectionTest(HistoryTestCase):
             os.path.realpath.side_effect = FileNotFoundError
             self.assertEqual(names_of(history("a")), ["a"])
 
+    @slow
     def test_statements_for_one_name_use_its_index(self):
         self.record(*map(str, range(3000)), *["frequent"] * 3000, *map(str, range(3000)))
         self.execute("ANALYZE leases_event")

@@ -187,6 +187,7 @@ class PageCommandTest(unittest.TestCase):
         self.addCleanup(directory.cleanup)
         self.directory = Path(directory.name)
 
+    @slow
     def test_progress_is_shown_unless_quiet(self) -> None:
         for quiet, expected in (("--quiet",), []), ((), [mock.call("")]):
             with mock.patch.object(experiment.cli, "show_progress") as progress:

@@ -93,6 +93,7 @@ class TerminalOutputTest(unittest.TestCase):
         ):
             return printed(run_experiment.main, ["--check", str(RESULTS), *options]).splitlines()
 
+    @slow
     def test_full_run_has_headings_and_defines_its_terms(self) -> None:
         output = self.full_run()
         headings = [output[index - 1] for index, line in enumerate(output) if line.startswith("==")]

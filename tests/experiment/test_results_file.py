@@ -159,6 +159,7 @@ class CheckResultsTest(unittest.TestCase):
         for wrong in ({}, {"scenarios": None}, {**self.actual, "more": 1}):
             self.assertEqual(self.check(wrong)[0], 1)
 
+    @slow
     def test_differences_show_expected_and_actual_values(self) -> None:
         tampered = copy.deepcopy(self.actual)
         last = tampered["scenarios"]["fenced"]["events"][4]
@@ -185,6 +186,7 @@ class CheckResultsTest(unittest.TestCase):
         for verbose, shown in ((False, 40), (True, 100)):
             self.assertEqual(len(self.check(many, verbose=verbose)[1]), shown + 1)
 
+    @slow
     def test_long_value_is_truncated_in_the_verdict(self) -> None:
         output = self.check({**self.actual, "more": "x" * 100})[1]
         self.assertEqual(len(output[0]), 109)
@@ -235,6 +237,7 @@ class CheckResultsTest(unittest.TestCase):
             self.check(self.actual, actual=scenarios_only, skipped=(*skipped, variant))[0], 0
         )
 
+    @slow
     def test_left_out_does_not_exempt_a_part_that_the_file_contains(self):
         for part in "scenarios", "scenarios.fenced", "scenarios.fenced.events":
             recorded = {"left_out": {part: "no reason"}, **copy.deepcopy(self.actual)}

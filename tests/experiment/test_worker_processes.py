@@ -68,6 +68,7 @@ class ParentSideTest(unittest.TestCase):
         ):
             self.resume()
 
+    @slow
     def test_worker_exception_is_reported(self) -> None:
         with self.assertRaisesRegex(
             ExperimentError, "process A to .* failed: AttributeError: .*nonsense"
@@ -82,6 +83,7 @@ class ParentSideTest(unittest.TestCase):
                 self.worker.receive("reply")
         self.assertEqual(self.worker.process.wait(), KILLED)
 
+    @slow
     def test_watchdog_is_cancelled_after_a_response(self) -> None:
         with mock.patch.object(threading, "Timer") as timer:
             self.resume("write")
@@ -99,6 +101,7 @@ class ParentSideTest(unittest.TestCase):
             timer.join()
         self.assertEqual([thread for thread in new_threads if not thread.daemon], [])
 
+    @slow
     def test_exit_status_is_checked_on_close(self) -> None:
         self.resume()
         self.worker.process.kill()

@@ -314,6 +314,7 @@ class ReadOnlyTest(SchemaTestCase):
         for copy in "salvage.db", "backup.db":
             self.assert_succeeds("add", "--db", copy, "new")
 
+    @slow
     @sqlite_only
     def test_backup_and_salvage_keep_payloads_and_results(self) -> None:
         self.write_new_queue()
@@ -447,6 +448,7 @@ class UnknownStateTest(SchemaTestCase):
         self.migrate()
         self.assert_unknown_state_is_supported("backoff")
 
+    @slow
     def test_new_queue_allows_it_and_no_worker_runs_the_job(self) -> None:
         self.write_new_queue()
         self.assert_unknown_state_is_supported("waiting")

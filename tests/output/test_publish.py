@@ -261,6 +261,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
             self.assertEqual(self.file.read_text(), "old")
             self.assert_released("job", self.file_resource)
 
+    @slow
     def test_read_only_file_system_is_rejected_before_the_block(self) -> None:
         stdout = self.publish_with_mounts(f'{MOUNT_SMALL_DISK} && mount -o remount,ro "$0"')
         self.assertEqual(stdout, f"{errno.EROFS} report.md")
@@ -271,6 +272,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
             self.publish_with_mounts(MOUNT_SMALL_DISK), f"began {errno.ENOSPC} report.md"
         )
 
+    @slow
     def test_mount_point_is_rejected_before_the_block(self) -> None:
         stdout = self.publish_with_mounts(
             'cd "$0" && touch report.md && mount --bind report.md report.md'

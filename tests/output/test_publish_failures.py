@@ -19,6 +19,7 @@ from leases import LeaseLost
 from tests.support.commands import CommandTest
 from tests.support.holds import clock_ahead, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 F_FULLFSYNC = 51  # its value on macOS
 posix_only = unittest.skipUnless(os.name == "posix", "it requires POSIX")
@@ -48,6 +49,7 @@ class PublishTestCase(QueueTestCase):
 
 
 class KeptOutputTest(PublishTestCase):
+    @slow
     def test_output_is_named_and_survives_the_next_attempt(self) -> None:
         for calls in ["os.replace"], ["os.chmod"], ["os.fsync"], ["os.replace", "os.link"]:
             with self.subTest(calls):

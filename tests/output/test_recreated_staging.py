@@ -106,6 +106,7 @@ class StaleHolderTest(RecreatedStagingTestCase):
             self.assert_refused_after(lose_and_clean)
         self.assertEqual(sum("output is lost" in line for line in logs.output), 1)
 
+    @slow
     def test_missing_file_is_not_reported_unless_a_successor_has_come_and_gone(self):
         def lose():
             with clock_ahead(hours=1):

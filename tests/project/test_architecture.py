@@ -60,6 +60,7 @@ class ImportTest(unittest.TestCase):
     def test_experiment_has_no_cycles(self):
         self.assert_no_cycles(import_graph("experiment"))
 
+    @slow
     def test_top_level_scripts_need_only_the_library(self):
         self.assert_imports_only(PROJECT_ROOT / "leases.py")
         for script in "run_experiment", "test_leases":  # each imports itself by name

@@ -175,6 +175,7 @@ class GeneratedBlocksTest(unittest.TestCase):
 
 
 class CrossReferencesTest(unittest.TestCase):
+    @slow
     def test_link_targets_and_named_files_exist(self) -> None:
         for path, text in pages():
             for name in re.findall(r"\]\((?!http)([^)#]+)(?:#[^)]*)?\)", text):
@@ -187,6 +188,7 @@ class CrossReferencesTest(unittest.TestCase):
                     folders = path.parent, PROJECT_ROOT, PROJECT_ROOT / "experiment"
                     self.assertTrue(any((folder / name).exists() for folder in folders))
 
+    @slow
     def test_manual_pages_named_in_source_files_exist(self):
         for folder in SOURCE_DIRECTORIES:
             for path in (PROJECT_ROOT / folder).glob("*.py"):
@@ -211,6 +213,7 @@ class CrossReferencesTest(unittest.TestCase):
                 seen += 1
         self.assertTrue(seen > 10 or not (PROJECT_ROOT / "examples").is_dir(), seen)
 
+    @slow
     def test_documented_names_are_defined_in_their_files(self) -> None:
         seen = 0
         for path, text in pages():

@@ -75,6 +75,7 @@ class EffectsGuideTest(ExampleTest):
         self.assertEqual(self.finish(summarize), {"id": "r-1"})
         openai.OpenAI.assert_called_with(max_retries=0)
 
+    @slow
     def test_refused_connection_allows_another_call(self):
         send_invoice = self.load(NOT_PERFORMED, "send_invoice")
         self.mail.send.side_effect = ConnectionRefusedError, "m-17"

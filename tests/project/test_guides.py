@@ -65,6 +65,7 @@ class GuideCodeTest(DatabaseTest):
             module = test_leases if hasattr(test_leases, case) else test_replaced_file
             self.assertTrue(hasattr(getattr(module, case), method), method)
 
+    @slow
     def test_custom_store_guide_builds_the_contract_suite(self) -> None:
         namespace = self.load_page("docs/guides/custom-stores.md")
         with contextlib.redirect_stdout(io.StringIO()) as stdout:

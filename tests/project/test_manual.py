@@ -30,6 +30,7 @@ class PythonExamplesTest(ExampleTest):
         for program in programs:
             self.check_program(program)
 
+    @slow
     def test_first_readme_example_needs_only_leases_py(self):
         shutil.copy(ROOT / "leases.py", self.folder)
         del self.environment["PYTHONPATH"]
@@ -52,6 +53,7 @@ class PythonExamplesTest(ExampleTest):
             [sql[sql.index("WHERE") :].strip() + "\n" for sql in statements],
         )
 
+    @slow
     def test_concepts(self):
         self.check_page("docs/concepts/leases-and-fencing.md")
 

@@ -7,6 +7,7 @@ from leasekit import add, cancel, coroutines, hold, retry, status
 from leasekit.jobs.sql import PROMOTION_PAGE_SIZE
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 
 class OrderTest(QueueTestCase):
@@ -38,6 +39,7 @@ class OrderTest(QueueTestCase):
         add("fourth")
         self.assertEqual(self.run_all(), ["urgent", "first", "second", "third", "fourth"])
 
+    @slow
     def test_delayed_job_waits_without_blocking_lower_priorities(self):
         added_ns = self.clock.time_ns()
         add("delayed", delay=20, priority=1)
@@ -65,6 +67,7 @@ class OrderTest(QueueTestCase):
         retry("retried", "interrupted")
         self.assertEqual(self.run_all(), ["interrupted", "last", "retried"])
 
+    @slow
     def test_priority_holds_among_more_delayed_jobs_than_one_transaction_promotes(self):
         for name, delay in ("early", 10), ("late", 90):
             add(name, delay=delay, priority=1)
@@ -80,6 +83,7 @@ class OrderTest(QueueTestCase):
         self.assertRaises(KeyboardInterrupt, self.work, handler)
         self.assertEqual(names, ["early", "late", "0"])
 
+    @slow
     def test_steady_stream_of_delayed_jobs_does_not_prevent_claims(self):
         add("ready", priority=1)
         for number in range(20):

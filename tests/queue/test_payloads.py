@@ -41,6 +41,7 @@ def nested(depth):
 
 
 class PayloadTest(QueueTestCase):
+    @slow
     def test_values_survive_as_payloads_and_as_results(self):
         for number, value in enumerate(JSON_VALUES):
             add(str(number), payload=value)
@@ -120,6 +121,7 @@ class PayloadTest(QueueTestCase):
         self.assertEqual(add("a", "b", payload={"y": 2, "x": 1}, delay=60), 1)
         self.assertEqual(self.jobs("priority, due")[0], (3, 0))
 
+    @slow
     def test_different_payload_or_queue_is_refused_and_nothing_is_added(self):
         add("a", payload={"x": 1})
         add("empty")
@@ -188,6 +190,7 @@ class PayloadTest(QueueTestCase):
 
 
 class ResultTest(QueueTestCase):
+    @slow
     def test_each_reason_for_having_no_result_has_its_own_error(self):
         add("failed", "cancelled")
         cancel("cancelled")

@@ -31,6 +31,7 @@ from leasekit.worker.attempt import Attempt
 from leases import FencedSink
 from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.slow import slow
 
 
 def in_thread(function, *arguments):
@@ -323,6 +324,7 @@ class ThreadTest(SqlTestCase):
                 self.assertEqual((get.call_count, session.call_count), (4, 1))
         self.assert_session_thread_ended()
 
+    @slow
     def test_handlers_on_threads_share_one_session(self):
         names = [f"job{number:02}" for number in range(12)]
         add(*names)

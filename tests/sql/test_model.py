@@ -82,6 +82,7 @@ class FenceModelControlTest(unittest.TestCase):
     def test_without_the_confirmation_a_stale_holder_commits_last(self):
         self.check(ONLY_TAKEOVERS, Defect.NO_CONFIRMATION, Violation.OUT_OF_ORDER)
 
+    @slow
     def test_with_the_confirmation_before_the_lock_a_stale_holder_commits_last(self):
         self.check(ONLY_TAKEOVERS, Defect.EARLY_CONFIRMATION, Violation.OUT_OF_ORDER)
 

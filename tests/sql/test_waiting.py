@@ -70,6 +70,7 @@ class RequeueTest(WaitingTestCase):
         with self.paused_writer() as end_pause:
             self.assertEqual(self.work_once(handler), [])
 
+    @slow
     def test_retry_after_the_wait_clears_its_reason(self):
         def handler(held):
             reasons.append(status("job").jobs[0].reason)
@@ -100,6 +101,7 @@ class RequeueTest(WaitingTestCase):
 
 
 class LockedFileTest(WaitingTestCase):
+    @slow
     def test_job_that_locks_the_file_itself_ends(self):
         def handler(held):
             self.seal(held)  # getting through once must not reset the count

@@ -4,6 +4,7 @@ from leasekit import LeaseLost, add, cancel, connect, hold, status
 from leasekit.backends.urls import locate
 from leasekit.testing import reset, run_job
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
 
@@ -13,6 +14,7 @@ class ResetTest(QueueTestCase):
         self.handle = connect()
         self.addCleanup(self.handle.close)
 
+    @slow
     def test_jobs_in_every_state_run_again_with_new_keys_and_higher_epochs(self):
         def handler(held):
             def call(key):

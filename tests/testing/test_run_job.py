@@ -65,6 +65,7 @@ class ResultTest(HoldTestCase):
         with self.assertRaisesRegex(RuntimeError, "an effect was unknown$"):
             run_job(handler)
 
+    @slow
     def test_coroutine_function_runs_with_or_without_a_running_loop(self):
         async def handler(held):
             await asyncio.sleep(0)

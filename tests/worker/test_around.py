@@ -186,6 +186,7 @@ class AroundTest(QueueTestCase):
         self.run_worker(lambda held: self.clock.sleep(3600), self.transaction, ttl=600)
         self.assertEqual((self.endings, self.jobs()), (["commit"], [("job", "done", 1)]))
 
+    @slow
     def test_hook_rolls_back_until_the_outcome_of_an_effect_is_known(self):
         def handler(held):
             if held.attempt != 2:  # an attempt can also ignore an earlier intent

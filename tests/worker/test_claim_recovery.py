@@ -11,6 +11,7 @@ from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 # Threads of one process share an owner name.
 CLAIM = ClaimRequest(partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_000))
@@ -81,6 +82,7 @@ class OrphanedLeaseTest(QueueTestCase):
         for fails in False, True:
             self.assertEqual(self.attempts_after("UPDATE sink SET seq = seq", fails=fails), [1, 1])
 
+    @slow
     def test_lease_of_another_holder_is_left_alone(self):
         for change in (
             "UPDATE sink SET fence = 2 WHERE value IS NULL",

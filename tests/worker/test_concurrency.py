@@ -215,6 +215,7 @@ class ThreadTest(QueueTestCase):
             self.assertEqual(self.work(lambda held: held.name, concurrency=2, attempts=1), ["c"])
         self.assertEqual((errors, [*map(result, "abd")]), ([], [*"abd"]))
 
+    @slow
     @unittest.skipUnless(sys.platform == "linux", "it requires inotify")
     def test_large_output_directory_is_not_listed_for_every_job(self):
         directory = self.folder / "large"

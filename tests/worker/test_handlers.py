@@ -101,6 +101,7 @@ class HandlerTest(QueueTestCase):
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
         self.assertIn("CancelledError", self.jobs("reason")[0][0])
 
+    @slow
     def test_exception_that_stops_the_worker_counts_and_is_logged(self):
         class Panic(BaseException):
             pass
@@ -118,6 +119,7 @@ class HandlerTest(QueueTestCase):
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1)] * 4 + [("open", 0)])
         self.assertEqual(list(self.folder.glob("*.md")), [])
 
+    @slow
     def test_shutdown_by_a_signal_handler_does_not_count(self):
         add("a")
         self.addCleanup(signal.signal, signal.SIGTERM, signal.getsignal(signal.SIGTERM))

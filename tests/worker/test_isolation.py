@@ -181,6 +181,7 @@ class LeftoverTest(QueueTestCase):
             run()
             yield
 
+    @slow
     def test_local_variables_of_a_failed_job_are_freed_without_the_garbage_collector(self):
         alive = weakref.WeakSet()
         self.addCleanup(gc.enable)

@@ -23,6 +23,7 @@ from leasekit.backends.urls import locate
 from leasekit.queue.requeues import find_requeued
 from tests.effects.support import EffectTestCase
 from tests.support.holds import write_output
+from tests.support.slow import slow
 
 
 class DecisionTestCase(EffectTestCase):
@@ -110,6 +111,7 @@ class WakeTest(DecisionTestCase):
         self.assertTrue(wake("job"))
         self.assert_job("free again", 2)
 
+    @slow
     def test_job_that_is_cancelled_while_it_is_woken_stays_cancelled(self):
         with ThreadPoolExecutor(2) as pool:
             for name in "abcde":
