@@ -3,13 +3,32 @@
 source .ci/skip.sh
 
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+idle_pid=
+trap '[ -z "$idle_pid" ] || kill "$idle_pid" 2> /dev/null || true; rm -rf "$work"' EXIT
 bin="$work/venv/bin"
 unset PYTHONDONTWRITEBYTECODE # or each of the tests' processes would compile the project again
 
 heading() { printf '\n==== %s s: %s\n' "$SECONDS" "$*"; }
 
 has() { command -v "$1" > /dev/null; }
+
+# in_idle_time COMMAND...: run a check beside the later stages, at the lowest priority.
+in_idle_time() {
+    finish_idle_check
+    nice -n 19 "$@" &> "$work/idle.log" &
+    idle_pid=$! idle_command=$*
+}
+
+# Wait for that check, print its output and return its exit status.
+finish_idle_check() {
+    local status=0
+    [ -n "$idle_pid" ] || return 0
+    heading "${idle_command#"$bin/"}"
+    wait "$idle_pid" || status=$?
+    idle_pid=
+    cat "$work/idle.log"
+    return $status
+}
 
 # commit_of VERSION...: print the commits of these versions, or of all that the tests use.
 commit_of() {
