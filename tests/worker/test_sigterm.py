@@ -46,8 +46,9 @@ async def coroutine(held):
 signal.signal(signal.SIGINT, signal.default_int_handler)  # background processes ignore SIGINT
 """
 LATE_REQUESTS = """
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from leasekit import GiveUp, Retry
+from leasekit.agents import tool
 logging.basicConfig(stream=sys.stdout)
 
 def give_up_then_clean_up(held):
@@ -59,6 +60,15 @@ def give_up_then_clean_up(held):
 def postpone_when_stopped(held):
     handler(held)
     raise Retry(3600)
+
+def exit_after_tool_decision(held):
+    @tool(once_per=[], repeat=True)
+    def postpone():
+        postpone_when_stopped(held)
+
+    with suppress(Retry):
+        postpone()
+    sys.exit()
 
 async def give_up_then_await(held):
     try:
@@ -264,6 +274,7 @@ def stuck(held):
             ("asyncio.run(coroutines.work(give_up_then_await, forever=True))", True),
             ("work(lambda held: 1 / 0, around=give_up_in_hook, forever=True)", True),
             ("work(lambda held: int(handler(held)), forever=True)", False),
+            ("work(exit_after_tool_decision, forever=True)", True),
         ):
             with self.subTest(call):
                 process = self.start(LATE_REQUESTS + call, 1)
