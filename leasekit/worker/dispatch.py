@@ -31,7 +31,7 @@ from leasekit.worker import django_connections, exits
 from leasekit.worker.handlers import check_has_run
 
 WRITE_IN_STEP: Final = (
-    "%s may have lost what %r wrote in the hook's transaction, because a replay does not repeat "
+    "%s may have lost what %s wrote in the hook's transaction, because a replay does not repeat "
     "a write that was rolled back; let the handler store the step's result"
 )
 
@@ -129,24 +129,25 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
 
     def call_in_hook(held: Held, hook: Hook) -> object:
         _start_hook_clock(held)
-        stack, steps = ExitStack(), set[str]()
+        stack, uncommitted_steps = ExitStack(), set[str]()
         try:
             stack.enter_context(hook(held))
             _admit_handler(held, stack)
             for wrapper in django_connections.list_wrappers():
                 if wrapper.in_atomic_block and "set_rollback" not in vars(wrapper):  # not watched
-                    check = django_connections.watch_writes(wrapper, steps)
+                    check = django_connections.watch_writes(wrapper, uncommitted_steps)
                     gate_of(held).end_checks[wrapper] = check
             value = call_handler(held)
             stack.__exit__(*run_synchronously(_exit_arguments(held, is_async=False)))
+            if gate_of(held).calls.committing_since > -math.inf:  # the hook got no exception
+                uncommitted_steps.clear()
         except BaseException:
             # In a `with` statement, the hook could suppress the error and so complete the job.
-            try:
-                stack.__exit__(*sys.exc_info())
-            finally:
-                if steps:
-                    get_logger().warning(WRITE_IN_STEP, quoted(held.name), min(steps))
+            stack.__exit__(*sys.exc_info())
             raise
+        finally:
+            if steps := " and ".join(map(quoted, sorted(uncommitted_steps))):
+                get_logger().warning(WRITE_IN_STEP, quoted(held.name), steps)
         return value
 
     def run(held: Held) -> object:

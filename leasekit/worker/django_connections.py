@@ -70,12 +70,16 @@ class SharedDjangoConnections:
 
     async def prepare(self) -> None:
         """Close the broken connections before any query that the caller makes later."""
-        if _is_in_use() and (self._check is None or self._check.done()):
-            import asyncio  # slow to import
+        if not _is_in_use():
+            return
+        import asyncio  # slow to import
 
+        if self._check is None or self._check.done():
             # The thread takes calls in order, so a job need not wait for it while it is busy.
             self._check = asyncio.create_task(self._close_broken())
             await asyncio.wait([self._check], timeout=MAX_CHECK_SECONDS)
+        else:
+            await asyncio.sleep(0)  # that task may have yet to pass its call to the thread
 
     async def _close_broken(self) -> None:
         with suppress(RuntimeError):  # the thread has ended
@@ -89,13 +93,14 @@ def watch_writes(wrapper: Any, steps: set[str]) -> Callable[[], Exception | None
     `steps` receives the names of the effects and tools that write.
     """
     depth, has_writes = len(wrapper.savepoint_ids), False
+    outer_calls = enclosing_calls.get()  # which run the worker itself
 
     def execute(call: Callable[..., object], statement: object, *arguments: object) -> object:
         nonlocal has_writes
         result = call(statement, *arguments)
         if not str(statement).lstrip("( \t\r\n").upper().startswith(NOT_WRITES):
             has_writes = True
-            steps.update(each.source for each in enclosing_calls.get())
+            steps.update(each.source for each in enclosing_calls.get() if each not in outer_calls)
         return result
 
     def set_rollback(rollback: bool) -> None:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, connections, transaction
 
-from leasekit import add, coroutines, result, sql, status
+from leasekit import add, coroutines, hold, result, sql, status
 from leasekit.agents import current
 from tests.integration.support.applications import DjangoApplication, PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
@@ -54,6 +54,20 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
 
         self.configure()
         self.assertEqual(asyncio.run(coroutines.work(handler, attempts=1, concurrency=1)), [])
+
+    def test_dropped_connection_fails_none_of_the_coroutines_that_start_together(self):
+        async def handler(held):
+            await sync_to_async(self.get_pid)()
+
+        async def main():
+            await sync_to_async(self.query_and_lose_connection)()
+            try:
+                return await coroutines.work(handler, attempts=1)
+            finally:
+                await sync_to_async(connections.close_all)()
+
+        self.configure()
+        self.assertEqual(asyncio.run(main()), [])
 
     def test_coroutine_without_queries_does_not_wait_for_djangos_thread(self):
         async def handler(held):
@@ -144,6 +158,15 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
         for job in status().jobs:
             self.assertIn("nested atomic block", job.reason)
 
+    def test_handler_can_reconnect_and_repeat_its_writes(self):
+        def end(name):
+            self.django.connection.close()
+            self.django.connection.connect()
+            self.django.insert(name)
+
+        self.configure()
+        self.assertEqual((self.work_in_transaction(end), self.items()), ([], [*NAMES]))
+
     def test_worker_warns_if_its_hook_rolls_back_the_write_of_an_effect(self):
         def end(name):
             current().effect("ask", lambda key: bool(self.django.execute("(SELECT 1)")))
@@ -157,6 +180,19 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
             self.work_in_transaction(end)
         (message,) = (line for line in logs.output if "may have lost" in line)
         self.assertRegex(message, "'a'.*'charge'")
+
+    def test_warning_names_each_step_of_a_failed_job_whose_handler_returns(self):
+        def end(name):
+            if name == "a":
+                for step in "charge", "audit":
+                    current().effect(step, self.django.insert)
+            self.catch_error(savepoint=False)
+
+        self.configure()
+        with self.assertLogs("leasekit", "WARNING") as logs, hold("outer", once=True) as outer:
+            outer.effect("drain", lambda key: self.work_in_transaction(end))
+        (message,) = (line for line in logs.output if "may have lost" in line)
+        self.assertRegex(message, "'a'.*'audit'.*'charge'")
 
     def test_hook_commits_after_an_error_in_a_savepoint(self):
         self.configure()
