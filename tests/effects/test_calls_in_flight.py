@@ -14,6 +14,7 @@ from unittest import mock
 
 from leasekit import GiveUp, LeaseLost, NotPerformed, Retry, ServerBusy, add, coroutines, sql
 from leasekit.effects import store
+from leasekit.holds.held import gate_of
 from tests.effects.support import EffectTestCase
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
@@ -362,7 +363,7 @@ class CallsInFlightTest(EffectTestCase):
     def test_wait_for_endless_nested_calls_ends(self):
         async def handler(held):
             async def send(key):
-                await asyncio.sleep(0.6)
+                await asyncio.sleep(HANG_SECONDS)
 
             @held.tool(once_per=[], repeat=True)
             async def delegate():
@@ -427,9 +428,14 @@ class CallsInFlightTest(EffectTestCase):
         async def handler(held):
             @held.tool(once_per=[])
             def pay():
+                gate_of(held).calls.limit_at = time.monotonic()
                 may_return.wait(TIMEOUT_SECONDS)
 
             await asyncio.to_thread(pay)
+
+        def seconds_past_limit(attempt):
+            """Let the limit pass only during the call, however slow the setup or the replay is."""
+            return max(time.monotonic() - attempt.calls.limit_at, -0.02)
 
         async def wait_for(state):
             while self.job().state != state:
@@ -437,7 +443,7 @@ class CallsInFlightTest(EffectTestCase):
 
         async def main():
             worker = asyncio.create_task(
-                coroutines.work(handler, limit=1, attempts=1, forever=True)
+                coroutines.work(handler, limit=600, attempts=1, forever=True)
             )
             await asyncio.wait_for(wait_for("unknown"), TIMEOUT_SECONDS)
             may_return.set()
@@ -446,7 +452,10 @@ class CallsInFlightTest(EffectTestCase):
             await asyncio.wait([worker])
 
         may_return, real_record = threading.Event(), store.record
-        with mock.patch.object(store, "record", record):
+        with (
+            mock.patch.object(store, "record", record),
+            mock.patch("leasekit.worker.attempt.Attempt.seconds_past_limit", seconds_past_limit),
+        ):
             asyncio.run(main())
 
     def test_overdue_tool_is_cancelled(self):

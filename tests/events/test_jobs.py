@@ -43,6 +43,7 @@ class JobHistoryTest(HistoryTestCase):
         self.assertEqual(self.kinds(), ["started", "failed", "given_up"])
         self.assertEqual(self.last_detail(), "ValueError: bad row")
 
+    @mock.patch("leasekit.worker.loop.STOP_SECONDS", TIMEOUT_SECONDS)  # the rival can be slow
     def test_timeout_is_recorded_even_after_the_takeover_that_it_allows(self):
         def overrun(held):
             self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
