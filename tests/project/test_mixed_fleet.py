@@ -1,4 +1,4 @@
-"""Queue workers of the latest two releases run beside those of this checkout."""
+"""Queue workers of earlier releases run beside those of this checkout."""
 
 import os
 import sys

@@ -160,8 +160,7 @@ class MixedReleasesTest(DatabaseTest):
             self.connect().execute("CREATE TABLE done (name PRIMARY KEY, owner)")
         with ExitStack() as stack:
             workers = [
-                self.start(library, owner)
-                for library, owner in zip(libraries, "ABCDEFG", strict=True)
+                self.start(library, f"worker {number}") for number, library in enumerate(libraries)
             ]
             for worker in workers:
                 stack.enter_context(worker)
@@ -257,7 +256,7 @@ class ReleasedManualTest(ExampleTest):
         pages = (
             ("0.15.0", "README.md"),
             *product(("0.15.0", "0.20.0"), guides),
-            *product(("0.21.0",), ("docs/guides/hold.md", "docs/guides/queue.md")),
+            *product(("0.21.0", "0.22.0"), ("docs/guides/hold.md", "docs/guides/queue.md")),
         )
         for version, page in pages:
             root = extract_release(version)
