@@ -21,6 +21,7 @@ parts (default: all):
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
   effects        time for a job with many effects, relative to one with a tenth as many
+  replay         a retry under `require_replay` with many acts, relative to a tenth as many
   replies        recording a model's reply relative to a plain effect, and many replies to few
   history        throughput with history relative to throughput without it
   log            time to look up one name, in a large history relative to a small one
@@ -50,7 +51,12 @@ from benchmarks.queue_latency import measure_latency
 from benchmarks.queue_pgqueuer import compare_idle_load, compare_pgqueuer
 from benchmarks.queue_replies import measure_replies
 from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
-from benchmarks.queue_scaling import measure_backlog, measure_effects, measure_folder
+from benchmarks.queue_scaling import (
+    measure_backlog,
+    measure_effects,
+    measure_folder,
+    measure_replay,
+)
 from benchmarks.queue_service import compare_services
 from benchmarks.queue_steps import compare_steps
 from benchmarks.queue_throughput import compare_processes, compare_procrastinate, compare_threads
@@ -67,6 +73,7 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "folder": measure_folder,
     "backlog": measure_backlog,
     "effects": measure_effects,
+    "replay": measure_replay,
     "replies": measure_replies,
     "history": measure_history,
     "log": measure_log,

@@ -6,6 +6,7 @@ import os
 import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -20,7 +21,8 @@ from benchmarks.queue_rounds import (
     skip_if_unavailable,
 )
 from benchmarks.queue_runs import Run, job_names, run_jobs
-from leasekit import Held, add, work
+from leasekit import Held, Retry, add, work
+from leasekit.testing import run_job
 
 DAY_SECONDS: Final = 86_400
 
@@ -91,11 +93,25 @@ def _publish_files(new_database: DatabaseFactory, folder: Path, jobs: int) -> Ru
 
 def measure_effects(settings: QueueSettings) -> None:
     """Compare a job that has many effects with one that has few."""
+    _compare_effect_counts("effects", "one job", _time_effects, settings)
+
+
+def measure_replay(settings: QueueSettings) -> None:
+    """Do the same for a retry under `require_replay`, which replays half of them."""
+    _compare_effect_counts("replay", "a retry that replays half its effects", _time_retry, settings)
+
+
+def _compare_effect_counts(
+    part: str,
+    subject: str,
+    time_job: Callable[[DatabaseFactory, int], float],
+    settings: QueueSettings,
+) -> None:
     for backend, open_databases in BACKENDS.items():
-        with skip_if_unavailable(f"effects on {backend}"), open_databases() as new_database:
-            print(f"effects: one job, on {backend}")
+        with skip_if_unavailable(f"{part} on {backend}"), open_databases() as new_database:
+            print(f"{part}: {subject}, on {backend}")
             candidates = {
-                f"{count:,} effects": partial(time_steps, new_database, _plain_effect, count)
+                f"{count:,} effects": partial(time_job, new_database, count)
                 for count in settings.effect_counts
             }
             times = alternate(candidates, settings.rounds)
@@ -109,6 +125,24 @@ def _plain_effect(held: Held, number: int) -> object:
     return held.effect(str(number), lambda key: key)
 
 
+def _time_effects(new_database: DatabaseFactory, count: int) -> float:
+    return time_steps(new_database, _plain_effect, count)
+
+
+def _time_retry(new_database: DatabaseFactory, count: int) -> float:
+    def handler(held: Held) -> None:
+        held.require_replay()
+        for number in range(count):
+            if held.epoch == 1 and number == count // 2:
+                raise Retry(after=0)
+            _plain_effect(held, number)
+
+    database = new_database()
+    with suppress(Retry):
+        run_job(handler, db=database.address)
+    return _time_job(database, handler, count)
+
+
 def time_steps(
     new_database: DatabaseFactory, step: Callable[[Held, int], object], count: int
 ) -> float:
@@ -120,6 +154,10 @@ def time_steps(
 
     database = new_database()
     add("job", db=database.address)
+    return _time_job(database, handler, count)
+
+
+def _time_job(database: Database, handler: Callable[[Held], None], count: int) -> float:
     started = time.perf_counter()
     given_up = work(handler, attempts=1, db=database.address)
     seconds = time.perf_counter() - started

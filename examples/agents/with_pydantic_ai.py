@@ -32,17 +32,23 @@ agent = Agent(OpenAIChatModel("fake", provider=provider), tools=[send_offer])
 
 async def answer_ticket(held: Held) -> str:
     """Run the agent. Every attempt starts here, and replays the calls that have a result."""
+    held.require_replay()
     print(f"epoch {held.epoch}")
-    run = await agent.run("Refund my order")
+    return (await agent.run("Refund my order")).output
+
+
+async def answer_and_fail_once(held: Held) -> str:
+    """Stand for a failure that follows the email."""
+    answer = await answer_ticket(held)
     if held.epoch == 1:
         raise Retry(after=0.1, reason="the ticket system is unavailable")
-    return run.output
+    return answer
 
 
 async def main(db: str) -> None:
     """Run one ticket to its end."""
     await add("ticket/42", db=db)
-    await work(answer_ticket, db=db)
+    await work(answer_and_fail_once, db=db)
     print(f"result: {await result('ticket/42', db=db)}")
 
 

@@ -71,6 +71,17 @@ class ModelRequest(NamedTuple):
     waits_for: str = ""  # the step of the last other reply in that time
 
 
+class Act(NamedTuple):
+    """Marks a step that later attempts must reach; see `replay_rule`."""
+
+    enclosing: list[str]  # the digests of the steps around it
+    task: Sequence[str] | None  # a `graph_runs.SavedTask`
+    may_resume: bool = False  # whether, once the step is cleared, another call is no new act
+    departure_epoch: int = 0  # of an attempt that has skipped it, until a later one reaches it
+    skipped: Sequence[str] = ()  # the digests of all the steps that this attempt has skipped
+    is_accepted: bool = False  # whether an operator has let the work do without those
+
+
 class Binding(NamedTuple):
     """The arguments of a step's calls, and what else a replay depends on."""
 
@@ -85,12 +96,13 @@ class Binding(NamedTuple):
     omitted: Omitted = MappingProxyType({})  # from the JSON of the result
     is_owed: bool = False  # whether a retry can skip the step; see `call_site`
     is_provisional: bool = False  # whether its attempt can still find that it does not need it
-    tick: int = 0  # orders the intents and the replies of one epoch, once it has asked a model
+    tick: int = 0  # orders one epoch's intents and replies, for an agent or the replay rule
     request: ModelRequest | None = None
     identity: str = ""  # of a tool's latest call, if it has a tick; see `StepCall`
     place: str = ""  # of its latest call, in an agent's work; see `departures`
     marks: Sequence[str] = ()  # see `handover`
     retry_epoch: int = 0  # an operator has allowed calls that have failed up to that epoch
+    act: Act | None = None  # only under the replay rule
 
     def list_differences(self, arguments: Arguments, stored: Digests | None = None) -> list[str]:
         """Return the parameters whose values are not the bound ones, or else the `stored` ones.
@@ -198,5 +210,7 @@ def decode(column: str) -> tuple[str, Binding | None]:
         notes.setdefault("positions", {UNKNOWN_POSITION: []})
     if request := notes.get("request"):
         notes["request"] = ModelRequest(*request[: len(ModelRequest._fields)])
+    if act := notes.get("act"):
+        notes["act"] = Act(*act[: len(Act._fields)])
     known = {name: notes[name] for name in _NOTES if name in notes}
     return call_id, Binding(digests, refusals, accepts_any, result_type, **known)

@@ -32,7 +32,7 @@ from leases import LeaseLost
 SKIPPED_WARNING: Final = (
     "%r has ended without replaying the step %r of an earlier attempt; if a prompt, a timeout or "
     "other code has made it take another path, it can have acted twice, or have used a reply for "
-    "another item"
+    "another item; held.require_replay() stops work that skips a call without repeat=True"
 )
 REFUSED_WARNING: Final = (
     "step %r has taken effect, although an earlier attempt has gone on without it and has acted on "

@@ -20,13 +20,14 @@ from leasekit.effects.call_site import (
     unawaited_error,
 )
 from leasekit.effects.calls import POLL_SECONDS, Phase, enclosing_calls, ticks
+from leasekit.effects.replay_rule import rule_of
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.step_call import StepCall
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Effect
 from leasekit.effects.write_gate import WriteGate
-from leasekit.errors import NotPerformed
+from leasekit.errors import NotPerformed, Retry
 from leasekit.events.exceptions import describe_exception
 from leasekit.events.logger import warn_once
 from leasekit.jobs import values
@@ -163,6 +164,7 @@ class FunctionCall(StepCall):
     async def _perform_in_turn(self) -> Any:
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
         used, arguments = self._steps.used, self._use.arguments
+        self._rule = rule_of(self._gate)  # first, because work that ends discards it
         await self.admit()
         self.enter_turn(self._use.function)
         if arguments:
@@ -185,9 +187,11 @@ class FunctionCall(StepCall):
         call = await self.new_call(repeat=use.repeat and not self._similar_step)
         call = self.site.track(call._replace(arguments=use.arguments))
         confirm = partial(self._confirm, use.check) if use.check else None
-        if call.tick or self.is_tool:
+        if call.tick or self.is_tool or self._rule:
             self.place = self.locate(use.function)
             call = call._replace(place=self.place.name) if call.tick else call
+        if self._rule:
+            await self._rule.note_call(self, self.place)
         if not use.repeat:
             steps.acted_tick = next(ticks)
         if steps.departures.note_call(self.step, call.place):
@@ -197,6 +201,9 @@ class FunctionCall(StepCall):
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
             graph_tasks.enter_task(self, step, task[1], steps.positions)
         call = self._identify(call)
+        if self._rule and not use.repeat:
+            act = await self._rule.admit(self, self.place)
+            call = call._replace(act=act, tick=next(ticks))
         try:
             effect = await protocol.perform(self, call, partial(self._call, call), confirm)
         except protocol.Withdrawn as withdrawn:
@@ -205,12 +212,18 @@ class FunctionCall(StepCall):
             if self.task_step and not self._has_started:
                 self.task_step.note_replay()
             if not self._has_started:
-                steps.departures.note_replayed_call(self.step)
+                await self._note_replay()
             elif effect.attempt > 1 and not effect.was_resolved:
                 await steps.load(self)  # an effect does not otherwise need the earlier steps
                 steps.departures.warn_of_refusal(self.step)
             return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
+
+    async def _note_replay(self) -> None:
+        """Note that a stored outcome has taken the place of the function."""
+        self._steps.departures.note_replayed_call(self.step)
+        if self._rule:
+            await self._rule.note_replay(self)
 
     def _identify(self, call: Call) -> Call:
         """Give a tool's call its identity. Raise RefusedBefore if its failure was answered."""
@@ -247,11 +260,15 @@ class FunctionCall(StepCall):
                 self._has_refused = True
                 self._steps.started.discard(self.step)
                 refusal = use.arguments and refusals.describe(error, use.arguments.digests)
-                raise protocol.Withdrawn(error, refusal) from None
+                may_resume = isinstance(error, Retry) or frameworks.is_suspension(error)
+                act = call.act and call.act._replace(may_resume=may_resume)
+                raise protocol.Withdrawn(error, refusal, act) from None
             if not self._gate.is_outage(error):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
         await self._save_positions(None)
+        if self._rule and use.repeat:
+            self._rule.check_result(self)
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())
         if failure := self.failure or next(filter(None, failures), None):

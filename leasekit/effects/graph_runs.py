@@ -53,6 +53,19 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
             yield config
 
 
+class SavedTask(NamedTuple):
+    """A task that its saver lets a retry skip, named alike in every attempt."""
+
+    thread: str  # a digest
+    superstep: str  # of the outermost graph
+    position: str  # a digest
+
+    def precedes(self, other: SavedTask) -> bool:
+        """Compare the supersteps, whose numbers start at -1 and wrap around."""
+        distance = (int(other.superstep, 16) - int(self.superstep, 16)) % CLOCK_SEQUENCES
+        return 0 < distance < CLOCK_SEQUENCES // 2
+
+
 class Task(NamedTuple):
     """The LangGraph task that makes a call. All fields are empty outside any."""
 
@@ -66,6 +79,14 @@ class Task(NamedTuple):
     answer_count: int = 0  # for its calls of `interrupt`, whether they are used or not
     used_answer_count: int = 0  # so far in this run
     has_saver: bool = False
+    thread_id: object = None  # with any saver
+
+    def as_saved(self) -> SavedTask | None:
+        """Return the task's name for the replay rule, or None if no saver can skip the task."""
+        if not (self.has_saver and self.supersteps and self.supersteps[0]):
+            return None
+        position = digest(repr([self.names, self.supersteps]))
+        return SavedTask(digest(str(self.thread_id)), self.supersteps[0], position)
 
 
 def superstep_of(checkpoint_id: object) -> str:
@@ -104,6 +125,7 @@ def locate_task(gate: WriteGate, function: object) -> Task:
         answer_count=_count_answers(config.get(SCRATCHPAD_KEY)),
         used_answer_count=_count_used_answers(getattr(task, "writes", ())),
         has_saver=bool(config.get(SAVER_KEY)),
+        thread_id=config.get("thread_id"),
     )
 
 

@@ -133,6 +133,7 @@ class TurnSteps:
             if marks and (effect := store.read_step(session, name, step).effect):
                 bound = effect.binding or UNKNOWN_BINDING
                 bound = bound._replace(tick=tick, marks=marks, conflict_epoch=0, retry_epoch=0)
+                bound = bound._replace(act=None)  # the next job need not reach it
                 effect = effect._replace(epoch=INHERITED_EPOCH, was_resolved=False, binding=bound)
                 steps.append([strip_prefix(step), *to_parameters(effect).values()])
         return steps, has_calls

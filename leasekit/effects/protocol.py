@@ -15,7 +15,7 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, RetryPolicy, is_transient
 from leasekit.effects import store
 from leasekit.effects.backlog import Backlog
-from leasekit.effects.binding import Refusal
+from leasekit.effects.binding import Act, Refusal
 from leasekit.effects.transitions import Call, Caller, Effect
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, ToolConflict
 from leasekit.events.recorder import report_rejection
@@ -32,8 +32,10 @@ Check = Callable[[Effect], Awaitable[JobResult | None]]  # returns None if it fi
 class Withdrawn(Exception):
     """A `Function` did nothing. Its driver raises `error` once the intent is cleared."""
 
-    def __init__(self, error: BaseException, refusal: Refusal | None = None) -> None:
-        self.error, self.refusal = error, refusal
+    def __init__(
+        self, error: BaseException, refusal: Refusal | None = None, act: Act | None = None
+    ) -> None:
+        self.error, self.refusal, self.act = error, refusal, act
 
 
 class RefusedBefore(Exception):
@@ -109,7 +111,8 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
     try:
         result = await function(effect.key)
     except Withdrawn as withdrawn:
-        withdraw = partial(withdraw, refusal=withdrawn.refusal)
+        call = call._replace(act=withdrawn.act or call.act)
+        withdraw = partial(store.withdraw, call=call, refusal=withdrawn.refusal)
         await run_with_retries(driver, withdraw, settle=withdraw)
         raise
     return _check_arguments(call, await _record(driver, call, effect, result))

@@ -27,7 +27,7 @@ class StepCall(ActiveCall):
     """An active call that is also a `protocol.Driver`.
 
     Attributes:
-        step: The name of its step.
+        step: The name of its step, or the empty string if it serves only as a driver.
         identity: Tells it from the work's other calls, in the same way in every attempt.
     """
 
@@ -42,6 +42,8 @@ class StepCall(ActiveCall):
 
     async def admit(self) -> None:
         """Raise an exception unless the call may start."""
+        if self.step:
+            self._steps.has_begun = True
         try:
             self._gate.check_may_call(self)
         except LeaseLost as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from functools import partial
 
@@ -14,6 +15,7 @@ from leasekit.effects.handover import TurnSteps
 from leasekit.effects.pace import Pace
 from leasekit.effects.recording import Recording
 from leasekit.effects.repeats import Repeats
+from leasekit.effects.required_acts import RequiredActs
 from leasekit.effects.write_gate import WriteGate
 from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
@@ -37,6 +39,9 @@ class Steps:
         pace: The order of its replies.
         repeats: The tools that it keeps calling.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
+        acts: What the replay rule requires of the holder. Call `load` first.
+        max_wait_seconds: Lets a test shorten the `wait` of that rule.
+        has_begun: Whether any tool, effect or request has begun.
     """
 
     def __init__(self, epoch: int) -> None:
@@ -54,6 +59,9 @@ class Steps:
         self.pace = Pace()
         self.repeats = Repeats()
         self.earlier = EarlierSteps({})
+        self.acts = RequiredActs(self.recording.earlier)
+        self.max_wait_seconds = math.inf
+        self.has_begun = False
         self._is_loaded = epoch == 1
         self._lock = threading.Lock()
 
@@ -76,6 +84,8 @@ class Steps:
             for step, each in stored.items():
                 self.positions.add(step, each.binding)
             self.recording.load(stored)
+            if not self._is_loaded:  # another job's steps are never required
+                self.acts = RequiredActs(self.recording.earlier)
             self.earlier, self._is_loaded = EarlierSteps(stored), True
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import binding, transitions
 from leasekit.effects.binding import UNKNOWN_BINDING, BoundStep, Refusal
+from leasekit.effects.encoding import digest
 from leasekit.effects.starts import Starts
 from leasekit.effects.swap import expect_step, swap_step, to_parameters
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
@@ -69,6 +70,19 @@ def note_conflict(session: Session, call: Call) -> None:
     """Store that a call could not replay its step. Raise LeaseLost for a stale caller."""
     transition = partial(transitions.note_conflict, call=call)
     update_step(session, call.caller.name, call.step, transition, call.caller)
+
+
+def note_departure(session: Session, caller: Caller, skipped: Sequence[str]) -> None:
+    """Try to store, with the last of some steps, that the caller has skipped them."""
+    digests = [digest(step) for step in skipped]
+    transition = partial(transitions.note_departure, caller=caller, skipped=digests)
+    update_step(session, caller.name, skipped[-1], transition, caller)
+
+
+def clear_departure(session: Session, caller: Caller, step: str) -> None:
+    """Try to undo `note_departure`."""
+    transition = partial(transitions.clear_departure, caller=caller)
+    update_step(session, caller.name, step, transition, caller)
 
 
 def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> None:
@@ -142,7 +156,7 @@ def resolve_step(
 
 
 def accept_step(session: Session, name: str, step: str, attempt: int) -> None:
-    """Let a tool's step replay its result for any arguments, or give an owed step up."""
+    """Accept a step's conflict or departure, or give an owed step up."""
     _apply_decision(session, name, step, partial(transitions.accept, attempt=attempt))
 
 
@@ -235,6 +249,8 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
             decision = "the work may finish without it" if new.state == "cleared" else decision
         elif old.effect and _accepts_any(new) and not _accepts_any(old.effect):
             decision = "its result is accepted for any arguments"
+        elif old.effect and new.state == "done" and new.act != old.effect.act:
+            decision = "the work may take another path, and act in addition"
         elif old.effect and old.effect.is_supplied():
             decision = "its result is corrected"
         name, epoch = old.lease.resource, old.lease.epoch

@@ -11,7 +11,8 @@ correct it. If the result is missing and the step may be repeated, `resolve` or 
 clear it.
 
 A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
-`add_positions` notes its use of LangGraph, and `accept` ends a conflict.
+`add_positions` notes its use of LangGraph, and `accept` ends a conflict. Under the replay rule,
+the binding has an `Act`, on which `note_departure`, `clear_departure` and `accept` work.
 
 `resolve` and `withdraw` leave an owed step open, but without a call, so that `begin` can start one.
 `owe_provisionally` applies to a running call, in case its attempt crashes, and `waive` undoes that.
@@ -19,18 +20,20 @@ A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdr
 The step of a model's call is the only one whose result can be replaced: by `begin`, if `recording`
 has found it outdated, or by `discard_reply`. `record_reply` stores that result.
 
-`begin`, `waive`, `note_conflict`, `record_reply` and `inherit` are fenced, and so is `owe` unless
-its call has the open intent. The others state facts about a call, so any worker can apply them.
+`begin`, `waive`, `note_conflict`, `record_reply`, `inherit` and a worker's changes to a departure
+are fenced, and so is `owe` unless its call has the open intent. The others state facts about a
+call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NamedTuple
 
 from leasekit.effects.binding import (
     UNKNOWN_BINDING,
+    Act,
     Arguments,
     Binding,
     BoundStep,
@@ -81,6 +84,7 @@ class Call(NamedTuple):
     place: str = ""  # likewise
     mark: str = ""  # see `handover`
     request: ModelRequest | None = None  # of a model's call
+    act: Act | None = None  # as in `Binding`
 
 
 class TypedResult(JobResult):
@@ -122,6 +126,19 @@ class Effect(NamedTuple):
         """Return whether neither the step's outcome nor a refusal applies to `call`."""
         is_accepted = self.binding is not None and self.binding.accepts_any
         return bool(self.list_differences(call)) and not (is_accepted or self.find_refusal(call))
+
+    @property
+    def act(self) -> Act | None:
+        """The mark of the replay rule."""
+        return _binding_of(self).act
+
+    def with_act(self, act: Act) -> Effect:
+        """Return the row with another such mark."""
+        return self._replace(binding=_binding_of(self)._replace(act=act))
+
+    def as_resumable(self) -> Effect:
+        """Return the row of a step whose next call the replay rule must allow."""
+        return self.with_act(self.act._replace(may_resume=True)) if self.act else self
 
     def as_bound_step(self) -> BoundStep:
         """Return the step as `store.read_bound_steps` does."""
@@ -245,6 +262,25 @@ def note_conflict(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     return stored._replace(effect=stored.effect._replace(binding=noted))
 
 
+def note_departure(
+    stored: StepRecord, now: int, *, caller: Caller, skipped: Sequence[str]
+) -> StepRecord:
+    """Note that the caller has skipped this act, as the last of those whose digests are given."""
+    effect = stored.effect
+    if not (effect and effect.act and _is_latest(stored, caller)) or effect.act.is_accepted:
+        return stored
+    act = effect.act._replace(departure_epoch=caller.epoch, skipped=skipped)
+    return stored._replace(effect=effect.with_act(act))
+
+
+def clear_departure(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
+    """Note that the caller has reached an act that was skipped. What is accepted stays so."""
+    effect = stored.effect
+    if not (effect and effect.act and is_current(stored, caller)):
+        return stored
+    return stored._replace(effect=effect.with_act(effect.act._replace(departure_epoch=0)))
+
+
 def _new_intent(effect: Effect | None, call: Call) -> Effect:
     attempt = effect.attempt + 1 if effect else 1
     return Effect(
@@ -274,7 +310,11 @@ def _bind(effect: Effect | None, call: Call) -> Binding | None:
     else:
         return None
     bound = bound._replace(
-        tick=call.tick, identity=call.identity, place=call.place, retry_epoch=earlier.retry_epoch
+        tick=call.tick,
+        identity=call.identity,
+        place=call.place,
+        retry_epoch=earlier.retry_epoch,
+        act=call.act,
     )
     return bound._replace(marks=[call.mark]) if call.mark else bound
 
@@ -333,7 +373,7 @@ def allow_call(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
     if _is_done(stored) or not (is_refused or (effect.state == "open" and effect.may_repeat)):
         return resolve(stored, now, attempt=attempt, result=None)
     bound = _binding_of(effect)._replace(retry_epoch=stored.sink.fence)
-    new = effect._replace(state="cleared", was_resolved=True, binding=bound)
+    new = effect._replace(state="cleared", was_resolved=True, binding=bound).as_resumable()
     return _update_job(stored._replace(effect=new), now, job_transitions.resume)
 
 
@@ -360,6 +400,8 @@ def withdraw(
         return stored
     if refusal and effect.binding:
         effect = effect._replace(binding=effect.binding.with_refusal(refusal))
+    if call.act:
+        effect = effect.with_act(call.act)
     if effect.is_provisional():
         return stored._replace(effect=effect.without_call())
     # This grants no attempts, or a job whose calls always end in this way might run forever.
@@ -452,6 +494,7 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
             raise ValueError("it took effect")
         is_owed = effect.state == "open" and _binding_of(effect).is_owed
         new = effect.without_call() if is_owed else effect._replace(state="cleared")
+        new = new.as_resumable()
     elif not lacks_result and values.is_same_value(effect.result, result.json):
         new = effect
     else:
@@ -469,6 +512,8 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
 def accept(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
     """Let a tool's step replay its result for any arguments, or the work do without an owed step.
 
+    After a departure, let the work do without the skipped acts instead. Neither implies the other.
+
     Raise ValueError as `resolve` does.
     """
     effect = _find_attempt(stored, attempt)
@@ -480,9 +525,13 @@ def accept(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
     if effect.binding is None and not effect.is_supplied():
         raise ValueError("it is not the step of a tool")
     binding = effect.binding or UNKNOWN_BINDING
-    if binding.accepts_any:
+    if binding.act and binding.act.departure_epoch > binding.conflict_epoch:
+        accepted = binding._replace(act=binding.act._replace(is_accepted=True))
+    else:
+        accepted = binding._replace(accepts_any=True)
+    if accepted == binding:
         return stored
-    new = effect._replace(binding=binding._replace(accepts_any=True), was_resolved=True)
+    new = effect._replace(binding=accepted, was_resolved=True)
     return _update_job(stored._replace(effect=new), now, job_transitions.resume)
 
 

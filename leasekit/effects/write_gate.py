@@ -41,6 +41,8 @@ class WriteGate:
         has_raised: Whether the user's code has ended with an exception.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
+        prepare_end_checks: Reads what those checks need, if the work can still succeed. It gets
+            the `is_async` of `finish`.
         failure_watchers: Each gets the exception with which the user's code ends, if there is one.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the worker or the hold must store before it records how the work ended.
@@ -68,6 +70,7 @@ class WriteGate:
         self.outer_context = copy_context()
         self.calls = Calls(client.ttl_ms / 1000)
         self.end_checks: dict[object, EndCheck] = {}
+        self.prepare_end_checks: Callable[[bool], Awaitable[None]] | None = None
         self.failure_watchers: list[Callable[[BaseException], None]] = []
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = backlog
@@ -101,6 +104,12 @@ class WriteGate:
                         await call_wait.wait_async(calls)
                     else:
                         call_wait.wait(calls)
+                if (
+                    error is None
+                    and (prepare := self.prepare_end_checks)
+                    and not self.find_failure()
+                ):
+                    await prepare(is_async)
         finally:
             self.end()
 
@@ -110,7 +119,8 @@ class WriteGate:
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
         self.calls.close(Phase.ENDED)
-        self.calls.shared_tools.clear()  # they refer to this object
+        self.calls.shared_tools.clear()  # they refer to this object, as does the next
+        self.prepare_end_checks = None
         checks, self.end_checks = self.end_checks.copy(), {}
         for check in checks.values():
             error = check()
@@ -154,11 +164,14 @@ class WriteGate:
 
     def check_is_running(self, action: Action = "fence") -> None:
         """Raise an exception if this process already knows that the work must not do that."""
-        error = self.client.cancellation.reason
-        if error or action not in ADMITTED[self.calls.phase]:
-            error = error or self.client.describe_end()
-            self.calls.mark(error)
-            raise error
+        if self.client.cancellation.reason or action not in ADMITTED[self.calls.phase]:
+            raise self.describe_stop()
+
+    def describe_stop(self) -> Exception:
+        """Return the exception for a write or a call that comes too late."""
+        error = self.client.cancellation.reason or self.client.describe_end()
+        self.calls.mark(error)
+        return error
 
     def is_outage(self, error: BaseException | None) -> bool:
         """Return whether `error` is a transient error of the lease database."""

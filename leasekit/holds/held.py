@@ -5,10 +5,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
+from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
 from leasekit.concurrency.context import new_variable
+from leasekit.durations import wait_seconds
 from leasekit.effects.calls import has_work_context
 from leasekit.effects.write_gate import WriteGate
 
@@ -224,6 +226,40 @@ class Held(_HeldFields):
         gate.check_can_have_steps("tool")
         options = tools.check_tool_options(once_per, ignore, key, refusals, check, repeat)
         return partial(tools.make_tool, gate, options)
+
+    def require_replay(self, *, wait: float | timedelta = 30) -> None:
+        """Give the work up if an attempt leaves the path on which an earlier one has acted.
+
+            def answer_ticket(held):
+                held.require_replay()
+                return agent.run_sync(held.payload).output
+
+        Call it before the first step, in a queue job or a hold with `once=True`. It needs no
+        `await`. From then on, the attempt neither starts a new act nor succeeds until it has
+        reached every act of the earlier attempts. An *act* is a done or open call of a tool or an
+        effect without `repeat`. An attempt that breaks this rule ends with `GiveUp`, even if a
+        framework catches that exception.
+
+        A replayed call stands for the acts inside it, and a saved LangGraph node for its own. A
+        call with `repeat=True` that runs again must therefore reach its acts before it returns. A
+        call that resumes after `Retry`, an interrupt or `resolve --again` is not new. Acts that
+        were stored without the rule, or inherited from another turn, are not required.
+
+        Args:
+            wait: Seconds for which a new act waits until parallel branches have reached the earlier
+                ones. It can be infinite. The wait also ends when `held.lost` is set: after `limit`,
+                a shutdown or the loss of the lease. A further call changes only this value.
+
+        Raises:
+            RuntimeError: This is the attempt's first call, and a step has already begun.
+            ValueError: The hold does not have `once=True`, or `wait` is out of range.
+            TypeError: `wait` is neither a number nor a `timedelta`.
+            LeaseLost: The attempt was superseded or cancelled, or has ended.
+            TimeoutError: `limit` has passed.
+        """
+        from leasekit.effects import replay_rule  # slow to import
+
+        replay_rule.require_replay(gate_of(self), wait_seconds(wait))
 
 
 # The jobs and the holds with `once` inside which the current code runs, outermost first.

@@ -322,14 +322,16 @@ def resolve(
             acted. That reply is then discarded.
         accept: After a `ToolConflict` or a conflict of a model's request, replay the step's
             recorded result whatever the arguments are. No call is repeated, so the new arguments
-            never take effect. For a step that is owed, let the work finish without its call.
+            never take effect. For a step that is owed, let the work finish without its call. For
+            one that `Held.require_replay` has found skipped, let the work take its new path, whose
+            calls then act in addition to the skipped ones.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:
         TypeError: Not exactly one of `done`, `again` and `accept` was given, or JSON cannot
             represent a type in `done`.
         ValueError: The step was never started, is at another attempt, or has a result that cannot
-            be replaced. With `accept`, it is neither owed nor the finished step of a tool.
+            be replaced. With `accept`, it is not owed, skipped or the finished step of a tool.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)

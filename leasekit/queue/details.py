@@ -47,17 +47,20 @@ class StepStatus(_StepFields):
         conflict: Whether the latest attempt has called the step's tool or model with other
             arguments, and `resolve` has not accepted that. It is not part of the tuple.
         owed: Whether it is open although no call of it can have taken effect, because the work
-            must still make that call. It is not part of the tuple either, nor are the next two.
+            must still make that call. It is not part of the tuple either, nor are the next three.
         reply: Whether the result is a model's reply, which a client of `leasekit.agents` has
             compressed.
         discardable: Whether it is one of the latest three replies, and no tool or effect can have
             acted on it, so that `resolve` accepts `again` while the work is not running or done.
+        skipped: Whether it is the last act that the latest attempt has skipped under
+            `Held.require_replay`, and `resolve` has not accepted that.
     """
 
     conflict: bool = False
     owed: bool = False
     reply: bool = False
     discardable: bool = False
+    skipped: bool = False
 
 
 class Details(NamedTuple):
@@ -171,6 +174,8 @@ def _describe_step(step: str, fence: int, effect: Effect) -> StepStatus:
     )
     if effect.binding and effect.binding.conflict_epoch == fence and not effect.binding.accepts_any:
         status.conflict = True
+    if (act := effect.act) and act.departure_epoch == fence and not act.is_accepted:
+        status.skipped = effect.state == "done" or effect.has_open_call()
     status.owed = effect.lacks_call()
     return status
 

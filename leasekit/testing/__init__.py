@@ -1,14 +1,17 @@
-"""Test a job's handler: run it once, or pause and kill its worker at every line.
+"""Test a job's handler: run it once, retry it, or pause and kill its worker at every line.
 
-    from leasekit.testing import explore, run_job
+    from leasekit.testing import check_replay, explore, run_job
 
     def test_invoice():
         assert run_job(send_invoice, payload={"id": 7}) == "sent"
 
+    def test_retry_replays_the_invoice():
+        check_replay(send_invoice, payload={"id": 7})
+
     def test_invoice_survives_pauses_and_crashes():
         explore(send_invoice, payload={"id": 7}, setup=create_shop, observe=read_payments)
 
-Both functions use the queue's own worker, take functions and coroutine functions, and work with any
+All three use the queue's own worker, take functions and coroutine functions, and work with any
 test runner. `reset` empties a database that several tests share.
 """
 
@@ -17,8 +20,8 @@ from __future__ import annotations
 import os
 import tempfile
 import warnings
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from inspect import iscoroutinefunction
 from typing import Any
@@ -34,13 +37,14 @@ from leasekit.queue.api import add
 from leasekit.queue.results import result
 from leasekit.queue.status import status
 from leasekit.testing.exploration import WARNINGS, Summary, Violation, explore_subject
+from leasekit.testing.replay import check_retry
 from leasekit.testing.schedule import Subject, database_variable
 from leasekit.testing.single_attempt import attempt_settings, run_attempt
 from leasekit.testing.states import read_files
 from leasekit.testing.tracing import UserCode
 from leases import to_seconds
 
-__all__ = ["Summary", "Violation", "explore", "reset", "run_job"]
+__all__ = ["Summary", "Violation", "check_replay", "explore", "reset", "run_job"]
 
 
 def run_job(
@@ -82,16 +86,56 @@ def run_job(
     check_function("handler", handler)
     with ExitStack() as cleanup:
         if db is None:
-            directory = tempfile.TemporaryDirectory(
-                prefix="leases-job-", ignore_cleanup_errors=True
-            )
-            db = os.path.abspath(os.path.join(cleanup.enter_context(directory), "jobs.db"))
-            cleanup.enter_context(database_variable(db))
+            db = cleanup.enter_context(_temporary_database())
         settings = attempt_settings(output, db)
         _add_unless_queued(name, payload, db)
         if error := run_attempt(handler, name, settings).error:
             raise error
         return result(name, db=db)
+
+
+def check_replay(
+    handler: Callable[[Held], object],
+    *,
+    then: Callable[[Held], object] | None = None,
+    name: str = "job",
+    payload: object = None,
+) -> None:
+    """Run a handler to its end, discard that success, and check that a retry only replays.
+
+    This finds a step or a prompt that differs between attempts, even with a scripted model. Both
+    attempts run as in `run_job`, with a temporary database. `Held.require_replay`, if the handler
+    calls it, waits for at most a second, and also makes the retry fail if it skips an act.
+
+    The retry runs nothing inside a saved LangGraph node or a recorded call. Therefore test a graph
+    without its saver, and a sub-agent directly.
+
+    Args:
+        handler: A function or coroutine function that takes a `Held`.
+        then: The handler of the retry, such as that of the next release. The default is `handler`.
+        name: Name of the job.
+        payload: The job's input.
+
+    Raises:
+        Violation: The retry failed, or recorded a new call or a model's new reply.
+        Exception: Why the first attempt failed, as in `run_job`.
+    """
+    __tracebackhide__ = True  # for pytest
+    then = handler if then is None else then
+    check_function("handler", handler)
+    check_function("then", then)
+    with _temporary_database() as db:
+        add(name, payload=payload, db=db)
+        check_retry(handler, then, name, db)
+
+
+@contextmanager
+def _temporary_database() -> Iterator[str]:
+    """Yield a path, which `LEASES_DB` also names during the block."""
+    with tempfile.TemporaryDirectory(prefix="leases-job-", ignore_cleanup_errors=True) as directory:
+        db = os.path.abspath(os.path.join(directory, "jobs.db"))
+        with database_variable(db):
+            yield db
 
 
 def _add_unless_queued(name: str, payload: object, db: DatabaseArgument) -> None:
@@ -172,7 +216,8 @@ def explore(
     Returns:
         A `Summary`. The function also issues a `UserWarning` if two undisturbed runs differ, if the
         job changes nothing, if a stale worker rewrites a file with the same content, or if a fault
-        changes the job's result or the rows of a SQLite file that the default `observe` skips.
+        changes the job's result, its number of recorded steps, or the rows of a SQLite file that
+        the default `observe` skips.
 
     Raises:
         Violation: The state changed after B had completed the job; or the job is done and the state

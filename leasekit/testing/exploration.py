@@ -42,12 +42,17 @@ DIFFERENT_RESULT_NOTE: Final = (
     "After a fault, the job's result differed from that of an undisturbed run. A replayed step "
     "does not call its function, so build the result from what held.effect or the tool returns."
 )
+DIFFERENT_STEPS_NOTE: Final = (
+    "After a fault, the job recorded another number of steps than an undisturbed run, so a retry "
+    "can act twice. Use repeat=True to record what varies in a step or a prompt."
+)
 WARNINGS: Final = (
     VARYING_STATE_NOTE,
     UNCHANGED_STATE_NOTE,
     IDENTICAL_WRITE_NOTE,
     DIFFERENT_ROWS_NOTE,
     DIFFERENT_RESULT_NOTE,
+    DIFFERENT_STEPS_NOTE,
 )
 VARYING_RESULT_NOTE: Final = (
     "Two undisturbed runs had different results, so the results after a fault were not compared."
@@ -55,7 +60,10 @@ VARYING_RESULT_NOTE: Final = (
 
 
 class Violation(AssertionError):
-    """`explore` found a schedule in which the job goes wrong. The message describes it."""
+    """`explore` or `check_replay` found a run in which the job goes wrong.
+
+    The message describes it.
+    """
 
     __module__ = "leasekit.testing"
 
@@ -135,6 +143,9 @@ def _explore(subject: Subject) -> Summary | str:
         notes.append(VARYING_RESULT_NOTE)
     elif any(run.result != reference.result for run in ended):
         notes.append(DIFFERENT_RESULT_NOTE)
+    step_counts = {run.step_count for run in (reference, *repeats)}
+    if len(step_counts) == 1 and any(run.step_count not in step_counts for run in ended):
+        notes.append(DIFFERENT_STEPS_NOTE)
     if omitted_count := planned_count - len(runs):
         notes.append(
             f"{omitted_count:,} schedules were left out, because a line ran more than "

@@ -79,6 +79,7 @@ class Run:
         job_state: As `status` reports it at the end.
         is_as_expected: Whether the job is done or, with `expect`, has ended in that exception.
         result: The result of such a job.
+        step_count: How many of its steps are done.
         databases: The rows of its SQLite files, if the default `observe` leaves them out.
         states: What `observe` returned when B had completed the job while A was paused, if that
             happened, and then at the end. It is empty if no rule needs the state.
@@ -97,6 +98,7 @@ class Run:
     job_state: str = ""
     is_as_expected: bool = False
     result: object = None
+    step_count: int = 0
     databases: object = None
     states: list[object] = field(default_factory=list)
     error: BaseException | None = None
@@ -315,6 +317,8 @@ class Schedule:
         is_checked = run.job_state == "unknown" and self._subject.check
         if not run.problem and (run.is_as_expected or is_checked):
             run.result = self._snapshot(job.details and job.details.result)
+            steps = job.details.steps if job.details else ()
+            run.step_count = sum(step.state == "done" for step in steps)
             if self._subject.observe is states.read_files:
                 run.databases = self._snapshot(states.read_databases())
             self._observe_and_check(self._subject.check)

@@ -89,6 +89,10 @@ class PythonExamplesTest(ExampleTest):
         self.assertEqual(run_job(handler, db=self.db), 110)
 
     @slow
+    def test_replay_guide(self):
+        self.check_page("docs/guides/replay.md")
+
+    @slow
     def test_queue_guide(self):
         self.check_page("docs/guides/queue.md")
 

@@ -13,6 +13,9 @@ class GuideTest(GuideTestCase):
         _, _, report = stderr.partition("leasekit.testing.Violation: ")
         self.assertEqual(code_blocks(GUIDE, "text"), [report])
 
+    def test_replay_example_passes(self):
+        self.assertIn("Ran 1 test", self.run_tests("Check that a retry replays", "unittest"))
+
     def test_reset_example_passes(self):
         self.assertIn("Ran 2 tests", self.run_tests("Share a database between tests", "unittest"))
 

@@ -81,7 +81,8 @@ def resolve(argv: Sequence[str]) -> int:
         help="after a tool's conflict, replay the step's recorded result whatever the arguments "
         "are; no call is repeated, so the new arguments never take effect; for a step that is "
         "owed, let the work finish without its call; for a model's conflict, replay its reply, or "
-        "do without it if the work has taken another path",
+        "do without it if the work has taken another path; for a step that require_replay has "
+        "found skipped, let the new calls act in addition to it",
     )
     options = parser.parse_args(argv, ResolveOptions())
     step = "--" if isinstance(options.step, list) else options.step  # which argparse may drop

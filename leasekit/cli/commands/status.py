@@ -30,7 +30,8 @@ from leasekit.queue.details import Details
 from leasekit.queue.requeues import find_requeued
 from leasekit.queue.status import Job, Report, read_report
 
-STEP_FLAGS: Final = "conflict", "owed", "reply", "discardable"  # in the JSON only if they are true
+# These are in the JSON only if they are true.
+STEP_FLAGS: Final = "conflict", "owed", "reply", "discardable", "skipped"
 USAGE: Final = """\
 [--db PATH] [--queue Q] [--json | --prometheus] [--done]
                      [--check [--max-age TIME]] [NAME ...]"""

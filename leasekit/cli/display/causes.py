@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from leasekit.cli.display.shell import format_command, quote
-from leasekit.errors import CONFLICT_PREFIX
+from leasekit.errors import CONFLICT_PREFIX, DEPARTURE_PREFIX
 from leasekit.jobs.values import REPR_SEPARATOR
 from leasekit.queue.status import Job, Report
 
@@ -125,7 +125,7 @@ def suggest_repair(cause: Cause, queue: str | None, db: str | None) -> list[tupl
         return [(prefix + condition, command) for condition, command in suggestions]
     if key.state != "given up":
         return []
-    if cause.reason.startswith(CONFLICT_PREFIX):  # each job has its own step to review
+    if cause.reason.startswith((CONFLICT_PREFIX, DEPARTURE_PREFIX)):  # each job needs a review
         return [("", format_command("status", names, db=db))]
     if not is_partial:
         return [("", format_command("retry", names, db=db))]

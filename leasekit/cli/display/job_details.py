@@ -26,6 +26,9 @@ OWED_ADVICE: Final = {
     "--done": "if you have made the call yourself",
     "--accept": "to let the work finish without the call",
 }
+ACCEPT_DEPARTURE_ADVICE: Final = (
+    "or accept the new path, whose calls then act in addition to the skipped ones"
+)
 MAX_VALUE_LINES: Final = 3  # of a payload or result on a terminal
 MAX_SETTLED_STEPS: Final = 10  # on a terminal
 
@@ -138,6 +141,10 @@ def _list_repairs(
     if job.state in ("done", "running", "held"):
         return
     can_retry = job.state in ("given up", "cancelled") and not job.effects
+    skipped = next((step for step in details.steps if step.skipped), None)
+    if skipped and (job.queue is None or job.state in ("given up", "cancelled", "unknown")):
+        yield _suggest_after_departure(job, details, skipped, db)
+        can_retry = False  # not before the path is restored
     for step in details.steps:
         is_open = step.state == "open" and (step.conflict or not step.repeat)
         lacks_result = step.state == "done" and step.error is not None
@@ -170,3 +177,28 @@ def _list_repairs(
             yield f"to correct the result of step {step.step!r}, edit and run:", [("", command)]
     if can_retry:
         yield "to run it again:", [("", format_command("retry", [job.name], db=db))]
+
+
+def _suggest_after_departure(
+    job: Job, details: Details, step: StepStatus, db: str | None
+) -> tuple[str, list[tuple[str, str]]]:
+    """Return the repairs for work that has broken the replay rule, with the safe ones first."""
+    heading = f"the latest attempt has left the earlier path, and skipped step {step.step!r}"
+    restore = "restore the code and the inputs of the earlier path"
+    suggestions = []
+    has_open_step = any(each.state == "open" and not each.repeat for each in details.steps)
+    if has_open_step:
+        then = "before you run it again" if job.queue is None else "which requeues the job"
+        heading += f"; {restore}, and resolve each open step as shown below, {then}"
+    elif job.queue is None:
+        heading += f"; {restore}, and run it again"
+    else:
+        suggestions.append((f"{restore}, and then", format_command("retry", [job.name], db=db)))
+    if job.queue is not None and job.state != "cancelled":
+        cancel = format_command("cancel", [job.name], db=db)
+        suggestions.append(("or cancel the job, and finish its work by hand", cancel))
+    if not has_open_step:
+        options = "--attempt", str(step.attempt), "--accept"
+        accept = format_command("resolve", [job.name, step.step], *options, db=db)
+        suggestions.append((ACCEPT_DEPARTURE_ADVICE, accept))
+    return heading, suggestions

@@ -36,6 +36,10 @@ class ProgramTest(CommandTest):
         output = self.output_of("-m", "examples.agents.with_pydantic_ai")
         self.assertRegex(output, r"\Aepoch 1\n  sent: (.*)\nepoch 2\nresult: \1\n\Z")
 
+    def test_pydantic_ai_example_passes_its_own_test(self):
+        output = self.output_of("-m", "unittest", "examples.agents.test_with_pydantic_ai")
+        self.assertRegex(output, r"\Aepoch 1\n  sent: .*\nepoch 2\n\Z")
+
     def test_openai_agents_example_pays_what_was_approved(self):
         output = self.output_of("-m", "examples.agents.with_openai_agents")
         self.assertRegex(

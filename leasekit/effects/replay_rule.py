@@ -1,0 +1,156 @@
+"""`Held.require_replay`: no new act and no success until the earlier attempts' acts are reached.
+
+An *act* is a done or open call of a tool or an effect without `repeat`. The rule compares only the
+names of steps. An attempt that breaks it has *departed*. The latest act that it has skipped stores
+that departure, so that `status` can show it and `resolve` can accept it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+from leasekit.backends.base import Session
+from leasekit.effects import protocol, store
+from leasekit.effects.binding import Act
+from leasekit.effects.call_site import caller_of
+from leasekit.effects.calls import POLL_SECONDS, Phase
+from leasekit.effects.recording import Place
+from leasekit.effects.step_call import StepCall
+from leasekit.effects.steps import steps_of
+from leasekit.effects.write_gate import WriteGate
+from leasekit.errors import DEPARTURE_PREFIX, GiveUp
+
+LATE_CALL_ERROR: Final = (
+    "require_replay must be called before the first tool, effect or recorded request of the work"
+)
+
+
+def require_replay(gate: WriteGate, wait_seconds: float) -> None:
+    """Implement `Held.require_replay`."""
+    gate.check_can_have_steps("require_replay")
+    gate.check_is_running()
+    if rule := rule_of(gate):
+        rule.wait_seconds = wait_seconds
+        return
+    if steps_of(gate).has_begun:
+        raise RuntimeError(LATE_CALL_ERROR)
+    rule = gate.states[ReplayRule] = ReplayRule(gate, wait_seconds)
+    gate.prepare_end_checks = rule.load
+    gate.end_checks[rule] = rule.check_at_end
+
+
+def rule_of(gate: WriteGate) -> ReplayRule | None:
+    """Return the rule if the work has required it, and is still running."""
+    return gate.states.get(ReplayRule)
+
+
+class ReplayRule:
+    """Applies the rule to one holder. Any thread can use it.
+
+    Attributes:
+        wait_seconds: How long a new act waits for parallel branches.
+    """
+
+    def __init__(self, gate: WriteGate, wait_seconds: float) -> None:
+        self.wait_seconds = wait_seconds
+        self._gate, self._steps, self._caller = gate, steps_of(gate), caller_of(gate)
+        self._skipped: list[str] = []  # by the departure that has decided the work
+        self._waiting: set[str] = set()  # the steps of new acts
+
+    async def note_call(self, call: StepCall, place: Place) -> None:
+        """Note that the work has reached a tool or an effect."""
+        await self._steps.load(call)
+        self._steps.acts.note_task(place.task.as_saved())
+        await self._reach(call, [call.step])
+
+    async def note_replay(self, call: StepCall) -> None:
+        """Let a call's stored outcome stand for the acts inside it."""
+        await self._reach(call, self._steps.acts.list_inside(call.step))
+
+    async def _reach(self, call: StepCall, steps: Iterable[str]) -> None:
+        for step in self._steps.acts.reach(steps):
+            clear = partial(store.clear_departure, caller=self._caller, step=step)
+            await protocol.run_with_retries(call, clear)
+
+    async def admit(self, call: StepCall, place: Place) -> Act:
+        """Wait until an act may start, and return its mark. Raise GiveUp if it may not."""
+        is_new = self._steps.acts.is_new(call.step)
+        if is_new and self._steps.acts.has_missing():
+            self._waiting.add(call.step)
+            try:
+                if error := await self._wait(call):
+                    call.decide(error)
+                    raise error
+            finally:
+                self._waiting.discard(call.step)
+        return Act(place.enclosing, place.task.as_saved(), may_resume=not is_new)
+
+    async def _wait(self, call: StepCall) -> Exception | None:
+        """Return why the parallel branches have not reached the missing acts, unless they have."""
+        acts, gate = self._steps.acts, self._gate
+        deadline = time.monotonic() + min(self.wait_seconds, self._steps.max_wait_seconds)
+        gate.backlog[self._store_departure] = self._caller.name
+        while self._must_wait(call.step):
+            await call.admit()
+            if gate.calls.phase > Phase.RUNNING:  # which admits a nested call, but no other branch
+                return gate.calls.decision or gate.describe_stop()
+            if time.monotonic() >= deadline:
+                return self._depart(f"step {call.step!r} was not called", acts.list_missing())
+            await call.sleep(POLL_SECONDS)
+        return None
+
+    def _must_wait(self, step: str) -> bool:
+        """Calls that were refused after acts of their own can reach those only by running again."""
+        acts = self._steps.acts
+        return acts.has_missing(outside=self._waiting.copy() if acts.list_inside(step) else ())
+
+    def check_result(self, call: StepCall) -> None:
+        """Keep a repeatable call from recording a result that would stand for acts it has skipped.
+
+        The next attempt can then take the earlier path through its function.
+        """
+        skipped = self._steps.acts.list_missing(inside=call.step)
+        if error := self._depart(f"the result of step {call.step!r} was not recorded", skipped):
+            call.failure = call.failure or error
+            call.decide(error)
+
+    # ---- The end of the work
+
+    async def load(self, is_async: bool) -> None:
+        """Read the earlier acts if no step has done so. Without them, the work cannot succeed."""
+        driver = StepCall(self._gate, "", "", may_repeat=True, is_async=is_async)
+        try:
+            await self._steps.load(driver)
+        except Exception as error:
+            self._gate.calls.decide(error)
+
+    def check_at_end(self) -> None:
+        """Give up work that would otherwise succeed without a required act."""
+        gate = self._gate
+        gate.states.pop(ReplayRule, None)  # it refers to the gate
+        if gate.has_raised or gate.find_failure():
+            return
+        if error := self._depart("the work cannot succeed", self._steps.acts.list_missing()):
+            gate.calls.decide(error)
+
+    def _depart(self, consequence: str, skipped: list[str]) -> GiveUp | None:
+        """Return the error for some skipped acts, if there are any, and have them stored."""
+        if not skipped:
+            return None
+        if not self._gate.find_failure():  # which would explain why they are skipped
+            self._skipped = self._skipped or skipped
+            self._gate.backlog[self._store_departure] = self._caller.name
+        others = f" and {len(skipped) - 1:,} before it" if len(skipped) > 1 else ""
+        return GiveUp(
+            f"{DEPARTURE_PREFIX}: {consequence}, because this attempt has skipped an earlier one's "
+            f"step {skipped[-1]!r}{others}; see `leases status NAME`"
+        )
+
+    def _store_departure(self, session: Session) -> None:
+        """Also store what a wait was missing when `limit` or a shutdown ended it."""
+        was_stopped = self._gate.client.cancellation.lost.is_set()
+        if skipped := self._skipped or (self._steps.acts.list_missing() if was_stopped else []):
+            store.note_departure(session, self._caller, skipped)

@@ -1,0 +1,100 @@
+"""Track which acts of the earlier attempts a holder has yet to reach; see `replay_rule`.
+
+A call of its step reaches an act, and so does the replay of a call around it. A saver can skip a
+LangGraph task, so such a task's act is required only once a call shows that the task will run.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+from leasekit.effects.binding import Act, BoundStep
+from leasekit.effects.encoding import digest
+from leasekit.effects.graph_runs import SavedTask
+
+
+class RequiredActs:
+    """Any thread can use it. No method that runs for each call scans all the acts."""
+
+    def __init__(self, earlier: Mapping[str, BoundStep]) -> None:
+        self._earlier = earlier
+        self._missing: set[str] = set()  # required, and not reached
+        self._reached: set[str] = set()
+        self._inside: dict[str, list[str]] = defaultdict(list)  # by the digest of an enclosing step
+        self._saved: dict[str, dict[SavedTask, list[str]]] = defaultdict(dict)  # by thread
+        self._running_threads: set[str] = set()
+        self._lock = threading.Lock()
+
+        acts = {
+            step: stored.binding.act
+            for step, stored in earlier.items()
+            if stored.binding.act and stored.state != "cleared"
+        }
+        self._accepted = {each for act in acts.values() if act.is_accepted for each in act.skipped}
+        self._with_departure = {step for step, act in acts.items() if act.departure_epoch}
+        for step, act in acts.items():
+            self._add(step, act)
+
+    def _add(self, step: str, act: Act) -> None:
+        for outer in act.enclosing:
+            self._inside[outer].append(step)
+        # After a departure, the saver can have a run of the task that has skipped the act.
+        if act.task and not act.departure_epoch:
+            task = SavedTask(*act.task)
+            self._saved[task.thread].setdefault(task, []).append(step)
+        else:
+            self._require([step])
+
+    def _require(self, steps: Iterable[str]) -> None:
+        for step in steps:
+            if step not in self._reached and digest(step) not in self._accepted:
+                self._missing.add(step)
+
+    def note_task(self, task: SavedTask | None) -> None:
+        """Require the acts of a running task, and those of its thread's later supersteps."""
+        if task is None:
+            return
+        with self._lock:
+            saved = self._saved[task.thread]
+            self._require(saved.pop(task, ()))
+            if task.thread not in self._running_threads:
+                self._running_threads.add(task.thread)
+                for later in [each for each in saved if task.precedes(each)]:
+                    self._require(saved.pop(later))
+
+    def reach(self, steps: Iterable[str]) -> set[str]:
+        """Note that some steps are reached. Return those whose stored departure is now outdated."""
+        reached = set(steps)
+        with self._lock:
+            self._reached |= reached
+            self._missing -= reached
+            outdated = self._with_departure & reached
+            self._with_departure -= outdated
+        return outdated
+
+    def list_inside(self, step: str) -> list[str]:
+        """Return the acts that a step's function has called, at any depth."""
+        return self._inside.get(digest(step), [])
+
+    def has_missing(self, *, outside: Iterable[str] = ()) -> bool:
+        """Return whether any required act is not reached, apart from those inside some steps."""
+        inside = {act for step in outside for act in self.list_inside(step)}
+        with self._lock:
+            return not self._missing <= inside
+
+    def list_missing(self, *, inside: str | None = None) -> list[str]:
+        """Return the required acts that are not reached, or those inside one step, oldest first."""
+        with self._lock:
+            steps = (
+                self._missing.intersection(self.list_inside(inside)) if inside else self._missing
+            )
+            return sorted(steps, key=lambda step: self._earlier[step].order())
+
+    def is_new(self, step: str) -> bool:
+        """Return whether a call of a step would neither replay nor resume an earlier one."""
+        if (stored := self._earlier.get(step)) is None:
+            return True
+        act = stored.binding.act
+        return stored.state == "cleared" and not (act.may_resume if act else stored.was_resolved)

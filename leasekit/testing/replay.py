@@ -1,0 +1,82 @@
+"""Make two attempts at a job that would have succeeded in the first, and compare their steps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from inspect import iscoroutinefunction
+from typing import Any, Final
+
+from leasekit.effects.steps import steps_of
+from leasekit.events.exceptions import describe_exception
+from leasekit.holds.held import Held, gate_of
+from leasekit.queue.details import Details
+from leasekit.queue.status import status
+from leasekit.testing.exploration import Violation
+from leasekit.testing.single_attempt import attempt_settings, run_attempt
+
+MAX_WAIT_SECONDS: Final = 1.0  # of `require_replay`
+MAX_LISTED_STEPS: Final = 10
+REMEDY: Final = (
+    "Remedy: use repeat=True to record whatever decides a step or a prompt, such as a time or a "
+    "generated ID."
+)
+
+Handler = Callable[[Held], Any]
+
+
+class _SuccessDiscarded(Exception):
+    """The first attempt has passed every other check."""
+
+
+def check_retry(first: Handler, then: Handler, name: str, db: str) -> None:
+    """Implement `check_replay` for a job that has had no attempt."""
+    __tracebackhide__ = True  # for pytest
+    error = _attempt(first, name, db, ending=_SuccessDiscarded())
+    if error and not isinstance(error, _SuccessDiscarded):
+        raise error
+    before = _read_steps(name, db)
+    if error := _attempt(then, name, db, ending=None):
+        raise Violation(f"The retry failed with {describe_exception(error)}") from error
+    new = [
+        step
+        for step, recorded_call in _read_steps(name, db).items()
+        if step not in before or recorded_call != before[step]
+    ]
+    if new:
+        raise Violation(_describe_new_steps(new))
+
+
+def _attempt(
+    handler: Handler, name: str, db: str, *, ending: Exception | None
+) -> BaseException | None:
+    """Return why an attempt has failed. `ending` takes the place of its success."""
+
+    def begin(held: Held) -> Any:
+        steps_of(gate_of(held)).max_wait_seconds = MAX_WAIT_SECONDS
+        return handler(held)
+
+    def end(held: Held, value: object) -> object:
+        gate_of(held).end_checks[end] = lambda: ending  # the last, so any real failure comes first
+        return value
+
+    def call(held: Held) -> object:
+        return end(held, begin(held))
+
+    async def call_async(held: Held) -> object:
+        return end(held, await begin(held))
+
+    wrapper = call_async if iscoroutinefunction(handler) else call
+    return run_attempt(wrapper, name, attempt_settings(None, db)).error
+
+
+def _read_steps(name: str, db: str) -> dict[str, int | None]:
+    """Return, for each step, the number of the call that has recorded its result."""
+    details = status(name, db=db).jobs[0].details or Details()
+    return {each.step: each.attempt if each.state == "done" else None for each in details.steps}
+
+
+def _describe_new_steps(steps: list[str]) -> str:
+    lines = [f"  {step!r}" for step in steps[:MAX_LISTED_STEPS]]
+    if omitted_count := len(steps) - len(lines):
+        lines.append(f"  and {omitted_count:,} more")
+    return "\n".join(["The retry recorded new steps instead of replaying:", *lines, "", REMEDY])

@@ -1,0 +1,24 @@
+"""Test that `Held.require_replay` behaves the same on PostgreSQL as on SQLite.
+
+python3 -m unittest tests.integration.postgres.test_replay_rule
+"""
+
+from tests.effects import test_replay_rule, test_replay_workers
+from tests.integration.postgres.test_migration import PostgresSchemaTestCase
+from tests.integration.support.backend import PostgresQueueTestCase
+
+
+class PathTest(PostgresQueueTestCase, test_replay_rule.PathTest):
+    pass
+
+
+class WaitTest(PostgresQueueTestCase, test_replay_rule.WaitTest):
+    pass
+
+
+class KilledWorkerTest(PostgresSchemaTestCase, test_replay_workers.KilledWorkerTest):
+    pass
+
+
+class RepairTest(PostgresQueueTestCase, test_replay_rule.RepairTest):
+    pass
