@@ -221,14 +221,13 @@ class PathTest(RuleTestCase):
 
         @tool(once_per=[], refusals=[Retry])
         def pay():
-            self.act("ask")
             if current().epoch == 1:
                 raise NotApproved
             self.calls.append("pay")
 
-        self.assertRaises(NotApproved, self.attempt, pay)
-        self.attempt(pay)
-        self.assert_done("ask", "pay")
+        self.assertRaises(NotApproved, self.attempt, "a", pay)
+        self.attempt(pay, "a")
+        self.assert_done("a", "pay")
 
     def test_asynchronous_hold_publishes_nothing_without_the_earlier_act(self):
         async def run(*path):
