@@ -99,7 +99,7 @@ class ModelCall(StepCall):
             slot, is_new = recording.take(place, request.outline, compared)
             self._slot, self.step = slot, slot.step
             self.enter_turn()
-            self._steps.acts.note_task(place.task.as_saved())
+            self._steps.acts.note_task(place.task)
             self._steps.repeats.note_request()
             self._find_answered_failures()
             self._stored = ModelRequest(

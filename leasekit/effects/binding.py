@@ -76,6 +76,7 @@ class Act(NamedTuple):
 
     enclosing: list[str]  # the digests of the steps around it
     task: Sequence[str] | None  # a `graph_runs.SavedTask`
+    task_ids: Sequence[Sequence[str]]  # see `graph_runs.Task`
     may_resume: bool = False  # whether, once the step is cleared, another call is no new act
     departure_epoch: int = 0  # of an attempt that has skipped it, until a later one reaches it
     skipped: Sequence[str] = ()  # the digests of all the steps that this attempt has skipped

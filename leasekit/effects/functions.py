@@ -201,8 +201,8 @@ class FunctionCall(StepCall):
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
             graph_tasks.enter_task(self, step, task[1], steps.positions)
         call = self._identify(call)
-        if self._rule and not use.repeat:
-            act = await self._rule.admit(self, self.place)
+        if self._rule:
+            act = None if use.repeat else await self._rule.admit(self, self.place)
             call = call._replace(act=act, tick=next(ticks))
         try:
             effect = await protocol.perform(self, call, partial(self._call, call), confirm)
@@ -219,11 +219,11 @@ class FunctionCall(StepCall):
             return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 
-    async def _note_replay(self) -> None:
+    async def _note_replay(self, *, is_refusal: bool = False) -> None:
         """Note that a stored outcome has taken the place of the function."""
         self._steps.departures.note_replayed_call(self.step)
         if self._rule:
-            await self._rule.note_replay(self)
+            await self._rule.note_replay(self, self._use.arguments if is_refusal else None)
 
     def _identify(self, call: Call) -> Call:
         """Give a tool's call its identity. Raise RefusedBefore if its failure was answered."""
@@ -267,7 +267,7 @@ class FunctionCall(StepCall):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
         await self._save_positions(None)
-        if self._rule and use.repeat:
+        if self._rule:
             self._rule.check_result(self)
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())

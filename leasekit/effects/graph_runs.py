@@ -79,14 +79,15 @@ class Task(NamedTuple):
     answer_count: int = 0  # for its calls of `interrupt`, whether they are used or not
     used_answer_count: int = 0  # so far in this run
     has_saver: bool = False
-    thread_id: object = None  # with any saver
+    saved_thread: tuple[str, object] = ("", None)  # the class of any saver, and the thread's ID
 
     def as_saved(self) -> SavedTask | None:
         """Return the task's name for the replay rule, or None if no saver can skip the task."""
         if not (self.has_saver and self.supersteps and self.supersteps[0]):
             return None
         position = digest(repr([self.names, self.supersteps]))
-        return SavedTask(digest(str(self.thread_id)), self.supersteps[0], position)
+        saver, thread_id = self.saved_thread
+        return SavedTask(digest(f"{saver} {thread_id}"), self.supersteps[0], position)
 
 
 def superstep_of(checkpoint_id: object) -> str:
@@ -125,7 +126,7 @@ def locate_task(gate: WriteGate, function: object) -> Task:
         answer_count=_count_answers(config.get(SCRATCHPAD_KEY)),
         used_answer_count=_count_used_answers(getattr(task, "writes", ())),
         has_saver=bool(config.get(SAVER_KEY)),
-        thread_id=config.get("thread_id"),
+        saved_thread=(type(config.get(SAVER_KEY)).__name__, config.get("thread_id")),
     )
 
 

@@ -14,9 +14,10 @@ from typing import Final
 
 from leasekit.backends.base import Session
 from leasekit.effects import protocol, store
-from leasekit.effects.binding import Act
+from leasekit.effects.binding import Act, Arguments
 from leasekit.effects.call_site import caller_of
 from leasekit.effects.calls import POLL_SECONDS, Phase
+from leasekit.effects.handover import strip_prefix
 from leasekit.effects.recording import Place
 from leasekit.effects.step_call import StepCall
 from leasekit.effects.steps import steps_of
@@ -63,12 +64,15 @@ class ReplayRule:
     async def note_call(self, call: StepCall, place: Place) -> None:
         """Note that the work has reached a tool or an effect."""
         await self._steps.load(call)
-        self._steps.acts.note_task(place.task.as_saved())
-        await self._reach(call, [call.step])
+        self._steps.acts.note_task(place.task)
+        # The retry of a turn that has stopped at an interrupt uses copies of its own steps.
+        await self._reach(call, [strip_prefix(call.step)])
 
-    async def note_replay(self, call: StepCall) -> None:
-        """Let a call's stored outcome stand for the acts inside it."""
-        await self._reach(call, self._steps.acts.list_inside(call.step))
+    async def note_replay(self, call: StepCall, refused: Arguments | None) -> None:
+        """Let a call's stored result or refusal stand for the acts inside it."""
+        acts, step = self._steps.acts, strip_prefix(call.step)
+        inside = acts.list_inside_refusal(step, refused) if refused else acts.list_inside(step)
+        await self._reach(call, inside)
 
     async def _reach(self, call: StepCall, steps: Iterable[str]) -> None:
         for step in self._steps.acts.reach(steps):
@@ -86,7 +90,7 @@ class ReplayRule:
                     raise error
             finally:
                 self._waiting.discard(call.step)
-        return Act(place.enclosing, place.task.as_saved(), may_resume=not is_new)
+        return Act(place.enclosing, place.task.as_saved(), place.task.ids, may_resume=not is_new)
 
     async def _wait(self, call: StepCall) -> Exception | None:
         """Return why the parallel branches have not reached the missing acts, unless they have."""
@@ -108,14 +112,21 @@ class ReplayRule:
         return acts.has_missing(outside=self._waiting.copy() if acts.list_inside(step) else ())
 
     def check_result(self, call: StepCall) -> None:
-        """Keep a repeatable call from recording a result that would stand for acts it has skipped.
+        """Keep a call's result from standing for acts that its function has just skipped.
 
-        The next attempt can then take the earlier path through its function.
+        A repeatable call records no result, so that a retry can take the earlier path through it.
+        Any other has taken effect, so the act is detached from it instead.
         """
         skipped = self._steps.acts.list_missing(inside=call.step)
-        if error := self._depart(f"the result of step {call.step!r} was not recorded", skipped):
+        if not (error := self._depart(f"the work stops after step {call.step!r}", skipped)):
+            return
+        if call.may_repeat:
             call.failure = call.failure or error
             call.decide(error)
+        elif not call.failure:
+            detach = partial(store.detach_act, caller=self._caller, step=skipped[-1])
+            self._gate.backlog[detach] = self._caller.name
+            self._gate.calls.decide(error)
 
     # ---- The end of the work
 

@@ -10,9 +10,9 @@ import threading
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
-from leasekit.effects.binding import Act, BoundStep
+from leasekit.effects.binding import Act, Arguments, BoundStep
 from leasekit.effects.encoding import digest
-from leasekit.effects.graph_runs import SavedTask
+from leasekit.effects.graph_runs import SavedTask, Task, are_parallel
 
 
 class RequiredActs:
@@ -27,7 +27,7 @@ class RequiredActs:
         self._running_threads: set[str] = set()
         self._lock = threading.Lock()
 
-        acts = {
+        self._acts = acts = {
             step: stored.binding.act
             for step, stored in earlier.items()
             if stored.binding.act and stored.state != "cleared"
@@ -52,13 +52,18 @@ class RequiredActs:
             if step not in self._reached and digest(step) not in self._accepted:
                 self._missing.add(step)
 
-    def note_task(self, task: SavedTask | None) -> None:
+    def note_task(self, running: Task) -> None:
         """Require the acts of a running task, and those of its thread's later supersteps."""
-        if task is None:
+        if not self._acts or (task := running.as_saved()) is None:
             return
         with self._lock:
             saved = self._saved[task.thread]
-            self._require(saved.pop(task, ()))
+            for step in saved.pop(task, ()):
+                # Only their IDs tell the subgraphs of two `@task` calls apart.
+                if are_parallel(self._acts[step].task_ids, running.ids):
+                    saved.setdefault(task, []).append(step)
+                else:
+                    self._require([step])
             if task.thread not in self._running_threads:
                 self._running_threads.add(task.thread)
                 for later in [each for each in saved if task.precedes(each)]:
@@ -77,6 +82,13 @@ class RequiredActs:
     def list_inside(self, step: str) -> list[str]:
         """Return the acts that a step's function has called, at any depth."""
         return self._inside.get(digest(step), [])
+
+    def list_inside_refusal(self, step: str, arguments: Arguments) -> list[str]:
+        """Like `list_inside`, but omit the acts of a call that has corrected a refused one."""
+        inside, latest = self.list_inside(step), self._earlier.get(step)
+        if latest is None or not latest.binding.list_differences(arguments):
+            return inside
+        return [act for act in inside if self._earlier[act].order() < latest.order()]
 
     def has_missing(self, *, outside: Iterable[str] = ()) -> bool:
         """Return whether any required act is not reached, apart from those inside some steps."""

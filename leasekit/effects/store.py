@@ -85,6 +85,11 @@ def clear_departure(session: Session, caller: Caller, step: str) -> None:
     update_step(session, caller.name, step, transition, caller)
 
 
+def detach_act(session: Session, caller: Caller, step: str) -> None:
+    """Try to store that no enclosing call stands for an act."""
+    update_step(session, caller.name, step, partial(transitions.detach_act, caller=caller), caller)
+
+
 def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> None:
     """Try to clear the intent of a call that had no effect."""
     transition = partial(transitions.withdraw, call=call, refusal=refusal)

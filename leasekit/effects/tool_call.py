@@ -76,7 +76,7 @@ class ToolCall(FunctionCall):
         try:
             value = await super()._perform_in_turn()
         except protocol.RefusedBefore as refused:
-            await self._note_replay()
+            await self._note_replay(is_refusal=True)
             kinds = self._use.refusals if refused.had_no_effect else [Exception]
             rebuilt = [refusals.rebuild(refused.refusal, kinds)]
             self._note_failure(rebuilt[0], had_no_effect=refused.had_no_effect, is_replay=True)

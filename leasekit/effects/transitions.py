@@ -12,7 +12,8 @@ clear it.
 
 A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
 `add_positions` notes its use of LangGraph, and `accept` ends a conflict. Under the replay rule,
-the binding has an `Act`, on which `note_departure`, `clear_departure` and `accept` work.
+the binding has an `Act`, which `note_departure`, `clear_departure`, `detach_act` and `accept`
+change.
 
 `resolve` and `withdraw` leave an owed step open, but without a call, so that `begin` can start one.
 `owe_provisionally` applies to a running call, in case its attempt crashes, and `waive` undoes that.
@@ -20,7 +21,7 @@ the binding has an `Act`, on which `note_departure`, `clear_departure` and `acce
 The step of a model's call is the only one whose result can be replaced: by `begin`, if `recording`
 has found it outdated, or by `discard_reply`. `record_reply` stores that result.
 
-`begin`, `waive`, `note_conflict`, `record_reply`, `inherit` and a worker's changes to a departure
+`begin`, `waive`, `note_conflict`, `record_reply`, `inherit` and the notes of a departure
 are fenced, and so is `owe` unless its call has the open intent. The others state facts about a
 call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
@@ -279,6 +280,14 @@ def clear_departure(stored: StepRecord, now: int, *, caller: Caller) -> StepReco
     if not (effect and effect.act and is_current(stored, caller)):
         return stored
     return stored._replace(effect=effect.with_act(effect.act._replace(departure_epoch=0)))
+
+
+def detach_act(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
+    """Note that the call around an act has returned without it, and so cannot stand for it."""
+    effect = stored.effect
+    if not (effect and effect.act and _is_latest(stored, caller)):
+        return stored
+    return stored._replace(effect=effect.with_act(effect.act._replace(enclosing=[])))
 
 
 def _new_intent(effect: Effect | None, call: Call) -> Effect:

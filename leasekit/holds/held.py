@@ -241,9 +241,9 @@ class Held(_HeldFields):
         framework catches that exception.
 
         A replayed call stands for the acts inside it, and a saved LangGraph node for its own. A
-        call with `repeat=True` that runs again must therefore reach its acts before it returns. A
-        call that resumes after `Retry`, an interrupt or `resolve --again` is not new. Acts that
-        were stored without the rule, or inherited from another turn, are not required.
+        call that runs again must therefore reach its acts before it returns. A call that resumes
+        after `Retry`, an interrupt or `resolve --again` is not new. Acts that were stored without
+        the rule, or inherited from another turn, are not required.
 
         Args:
             wait: Seconds for which a new act waits until parallel branches have reached the earlier

@@ -168,6 +168,28 @@ class PathTest(RuleTestCase):
         self.attempt(self.around("refund"))
         self.assert_done("refund")
 
+    def test_resumed_call_that_skips_its_act_is_recorded_but_does_not_stand_for_it(self):
+        self.fail_after(self.around("refund", crash, repeat=False))
+        resolve("job", "outer", attempt=1, again=True)
+        for _ in range(2):
+            self.assert_stops(self.around(repeat=False), "voucher")
+            self.assertEqual(self.job().state, "given up")
+            retry("job")
+
+    def test_replayed_refusal_does_not_stand_for_the_acts_of_the_corrected_call(self):
+        def settle(amount):
+            if amount > 100:
+                raise NotPerformed
+            self.follow(["refund", crash] if current().epoch == 1 else ["voucher"])
+
+        def negotiate():
+            call = current().tool(once_per=[], repeat=True)(settle)
+            self.assertRaises(NotPerformed, call, 500)
+            call(50)
+
+        self.fail_after(negotiate)
+        self.assert_stops(negotiate)
+
     def test_refused_call_is_not_required(self):
         self.fail_after(self.raising_once(NotPerformed()))
         self.attempt("voucher")

@@ -1,6 +1,7 @@
 """`Held.require_replay` in LangGraph, whose saver lets a retry skip nodes."""
 
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.func import entrypoint, task
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
 
@@ -62,6 +63,48 @@ class GraphTest(TurnTestCase):
         subgraph = in_sequence(self.acting("a")).compile(checkpointer=False)
         self.builder = in_sequence(subgraph, failing_once(self.acting("b")))
         self.assert_resumes("a", "b")
+
+    def test_saved_task_stands_for_its_subgraph_while_another_call_of_it_runs(self):
+        nodes = {"a": self.acting("a"), "b": failing_once(self.acting("b"))}
+
+        @task
+        def serve(item):
+            in_sequence(nodes[item]).compile().invoke({"log": []})
+
+        @entrypoint(checkpointer=self.saver)
+        def serve_all(items):
+            return [serve(item).result() for item in items]
+
+        def handler(held):
+            held.require_replay(wait=0)
+            serve_all.invoke("ab" if held.epoch == 1 else None, CONFIG)
+
+        self.assertRaises(OSError, self.run_job, handler)
+        self.run_job(handler)
+        self.assertEqual(self.acts, ["a", "b"])
+
+    def test_graph_in_memory_can_share_the_id_of_a_saved_thread(self):
+        def handler(held):
+            held.require_replay(wait=0)
+            scratch = in_sequence(self.acting("a")).compile(InMemorySaver())
+            scratch.invoke({"log": []}, {"configurable": {"thread_id": "thread"}})
+            self.handler(held)
+
+        self.builder = in_sequence(self.acting("b"), failing_once())
+        self.assertRaises(OSError, self.run_job, handler)
+        self.run_job(handler)
+        self.assertEqual(self.acts, ["a", "b"])
+
+    def test_turn_that_has_stopped_at_an_interrupt_reaches_its_own_acts(self):
+        def node(state):
+            current().effect("outer", self.acting("a"))
+            interrupt("continue?")
+
+        self.builder = in_sequence(node)
+        handler = failing_once(lambda held: self.handler(held)["log"])
+        self.assertRaises(OSError, self.run_job, handler)
+        self.run_job(handler)
+        self.assertEqual(self.acts, ["a"])
 
     def test_restored_node_stands_for_its_act_again(self):
         self.assertRaises(OSError, self.run_nodes, failing_once(self.acting("refund")))
