@@ -8,12 +8,9 @@ from __future__ import annotations
 from typing import Final
 from unittest import mock
 
-import psycopg
-
-from tests.integration.support.backend import PostgresMixin
+from tests.integration.support.backend import PostgresSchemaTestCase
 from tests.integration.support.postgres import server
 from tests.jobs import test_migration
-from tests.jobs.support import SchemaTestCase
 from tests.project import test_mixed_fleet, test_released_database
 from tests.support.commands import TIMEOUT_SECONDS
 
@@ -36,16 +33,6 @@ END $$
 """
 FROM_CLIENTS: Final = "FROM pg_stat_activity WHERE application_name = 'leases'"
 FROM_PAUSED_CLIENTS: Final = f"{FROM_CLIENTS} AND wait_event = 'PgSleep'"
-
-
-class PostgresSchemaTestCase(PostgresMixin, SchemaTestCase):
-    def execute(self, script: str) -> None:
-        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
-            connection.execute(script.encode())
-
-    def tables(self) -> list[str]:
-        query = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema() ORDER BY 1"
-        return [name for (name,) in self.query(query)]
 
 
 class ReleaseTest(PostgresSchemaTestCase, test_migration.ReleaseTest):

@@ -4,8 +4,7 @@ python3 -m unittest tests.integration.postgres.test_replay_rule
 """
 
 from tests.effects import test_replay_rule, test_replay_workers
-from tests.integration.postgres.test_migration import PostgresSchemaTestCase
-from tests.integration.support.backend import PostgresQueueTestCase
+from tests.integration.support.backend import PostgresQueueTestCase, PostgresSchemaTestCase
 
 
 class PathTest(PostgresQueueTestCase, test_replay_rule.PathTest):

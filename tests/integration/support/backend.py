@@ -16,6 +16,7 @@ from leasekit.backends.postgres import dialect
 from leasekit.postgres import fresh
 from leasekit.postgres.settings import apply_settings
 from tests.integration.support.postgres import server
+from tests.jobs.support import SchemaTestCase
 from tests.support.commands import ROOT
 from tests.support.queues import QueueTestCase
 
@@ -48,6 +49,16 @@ class PostgresMixin(unittest.TestCase):
         """Run a query on a separate connection."""
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             return connection.execute(sql.encode()).fetchall()
+
+
+class PostgresSchemaTestCase(PostgresMixin, SchemaTestCase):
+    def execute(self, script: str) -> None:
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+            connection.execute(script.encode())
+
+    def tables(self) -> list[str]:
+        query = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema() ORDER BY 1"
+        return [name for (name,) in self.query(query)]
 
 
 class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
