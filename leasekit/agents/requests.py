@@ -66,7 +66,6 @@ class ParsedRequest(NamedTuple):
     outline: str  # a digest of the URL, and of the body without its parts
     parts: dict[str, str]  # their digests, by the digests of their descriptions
     compared: dict[str, str]  # the descriptions of those that are not ignored, by the same keys
-    outputs: list[Output]
     latest_outputs: list[Output]  # those that follow the model's last call
     question: str  # the user's latest text
     subject: str  # a digest that a fallback's request shares, even in another format
@@ -131,7 +130,6 @@ def parse(
         outline=_digest_json([url, body]),
         parts={digest(description): _digest_json(each) for description, each in values.items()},
         compared={digest(description): description for description in compared},
-        outputs=outputs,
         latest_outputs=latest_outputs,
         question=question,
         subject=_digest_json(["".join(instructions), question, len(outputs)]),
