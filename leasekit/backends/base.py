@@ -193,6 +193,9 @@ class Backend(Protocol):
     location: ServerLocation | None  # as of the latest transaction of any thread; None on SQLite
     is_pooled: bool  # whether it keeps connections open between calls
 
+    def full_address(self) -> str | None:
+        """Return a `db` argument for the same tables, if one exists. It includes any password."""
+
     def exists(self) -> bool:
         """Return whether the database has been set up, without creating anything."""
 

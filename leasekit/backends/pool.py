@@ -64,6 +64,8 @@ def connect(db: DatabaseArgument = None) -> Database:
 
 
 class _PooledDatabase(Database):
+    """The pickles of 0.21.0 and 0.22.0 name this class, and have the attributes of its backend."""
+
     _pool: PooledBackend
 
     def __init__(self, backend: Backend) -> None:
@@ -73,7 +75,9 @@ class _PooledDatabase(Database):
     def close(self) -> None:
         self._pool.close()
 
-    def __reduce__(self) -> tuple[type[_PooledDatabase], tuple[Backend]]:
+    def __reduce__(self) -> tuple[Callable[..., Database], tuple[object]]:
+        if address := self._backend.full_address():
+            return connect, (address,)  # which every release can load
         return _PooledDatabase, (self._backend,)
 
 
@@ -226,6 +230,10 @@ class PooledBackend:
         self.local_host = plain.local_host
         # By process ID, so that a child leaves its parent's alone, however it was forked.
         self._pools: dict[int, _ProcessPool] = {}
+
+    def full_address(self) -> str | None:
+        """See `Backend`."""
+        return self._plain.full_address()
 
     def exists(self) -> bool:
         """Return whether the database has been set up, without creating anything."""

@@ -48,6 +48,25 @@ def to_libpq(url: str) -> str:
     return f"postgresql://{user}:{password}@{match['host']}/{database}?{query}"
 
 
+def to_url(conninfo: str, schema: str | None) -> str:
+    """Return a URL that has the parameters of `conninfo`, and names the schema if there is one."""
+    parameters = parse(conninfo)
+    if schema is not None:
+        is_plain = re.fullmatch("[a-z0-9_]+", schema)
+        identifier = schema if is_plain else '"' + schema.replace('"', '""') + '"'
+        option = "-csearch_path=" + re.sub(r"[\\\s]", r"\\\g<0>", identifier)
+        parameters["options"] = f"{effective_options(conninfo)['options']} {option}".lstrip()
+
+    def take(name: str, prefix: str = "") -> str:
+        """An empty value overrides the environment, which only the query can express."""
+        return prefix + quote(parameters.pop(name), safe="") if parameters.get(name) else ""
+
+    login = take("user") + take("password", ":")
+    location = take("host") + take("port", ":") + "/" + take("dbname")
+    url = f"postgresql://{login}@{location}" if login else f"postgresql://{location}"
+    return f"{url}?{urlencode(parameters, quote_via=quote)}" if parameters else url
+
+
 def split_search_path(conninfo: str) -> tuple[str | None, str]:
     """Return any `search_path` in the startup options, and `conninfo` without that option.
 

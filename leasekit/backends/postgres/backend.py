@@ -31,6 +31,7 @@ from leasekit.postgres.urls import (
     parse_schema,
     split_search_path,
     to_libpq,
+    to_url,
 )
 from leasekit.redaction import redact_url
 
@@ -106,6 +107,15 @@ class PostgresBackend:
 
     def __setstate__(self, state: dict[str, object]) -> None:
         vars(self).update(state, local_host=socket.gethostname())  # it may be another machine's
+
+    def full_address(self) -> str | None:
+        """Return the URL with its password, and with the schema if that has been chosen.
+
+        A URL cannot express a search path from the environment that has yet to be followed.
+        """
+        if self._schema is None and self._path is not None:
+            return None
+        return to_url(self._conninfo, self._schema)
 
     def exists(self) -> bool:
         """Return whether the schema has a lease table or a queue, without creating either."""

@@ -2,6 +2,7 @@
 
 import json
 import os
+import pickle
 import secrets
 from contextlib import ExitStack
 from unittest import mock
@@ -9,7 +10,7 @@ from urllib.parse import quote
 
 import psycopg
 
-from leasekit import Taken, add, forget, history, hold, result, status, work
+from leasekit import Taken, add, connect, forget, history, hold, result, status, work
 from leasekit.backends.retry import is_transient
 from leasekit.errors import ServerError
 from leasekit.sql import create_tables, fence, record_once
@@ -66,6 +67,33 @@ class SchemaChoiceTest(DatabaseTestCase):
         self.set_variables(PGOPTIONS="-csearch_path=missing,JOBS,public")
         self.assert_excluded_by("jobs")
         self.assertEqual(self.schemas_with("lease"), ["jobs"])
+
+    def test_pickled_handle_keeps_the_schema_that_it_has_chosen(self):
+        schema = r'"A ""b"" \c,&%"'
+        self.connection.execute(f"CREATE SCHEMA {schema}")
+        self.set_role_path(schema)
+        with connect() as db:
+            add("job", db=db)
+            self.set_role_path("jobs")
+            with pickle.loads(pickle.dumps(db)) as copy:
+                self.assertEqual(status(db=copy).jobs[0].name, "job")
+
+    def test_pickled_handle_keeps_the_search_path_of_its_environment(self):
+        with mock.patch.dict(os.environ, PGOPTIONS="-csearch_path=missing,jobs"):
+            data = pickle.dumps(connect())
+        with pickle.loads(data) as db:
+            add("job", db=db)
+        self.assertEqual(self.schemas_with("lease"), ["jobs"])
+
+    def test_pickled_handle_keeps_its_parameters(self):
+        parse = psycopg.conninfo.conninfo_to_dict
+        for url in (
+            "postgresql://a%40b:p%40%2F%25?+@[::1]:1,127.0.0.1:2/d%20%40?application_name=a%20+b",
+            "postgresql:///d?host=/no/socket&password=p&user=&options=-crole%3Dr",
+        ):
+            _, (address,) = connect(url).__reduce__()
+            self.assertEqual(parse(address), parse(url))
+            self.assertNotIn("p%40", repr(connect(address)))
 
     def test_role_selects_the_schema(self):
         self.set_role_path("jobs")
