@@ -115,7 +115,7 @@ def work(
         FileNotFoundError: The directory before `{name}` in `output` does not exist.
         OSError: The output could not be set up three times in a row, for example because the disk
             is full, the process has run out of file descriptors, or a psycopg connection that the
-            jobs share is closed. The jobs stay in the queue.
+            jobs share stays closed for a `ttl`. The jobs stay in the queue.
         RuntimeError: More than 8 handlers, and more than `concurrency`, are still running after
             their `limit`.
         SystemExit: SIGTERM stopped a worker without `forever`. Also raised if `function` called

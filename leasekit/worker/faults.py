@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import gc
+import math
 import os
 import sys
 import time
@@ -19,6 +20,7 @@ from weakref import WeakKeyDictionary
 from leasekit.events.exceptions import walk_exceptions
 
 SPARE_DESCRIPTORS: Final = 8  # starting a child process with pipes takes as many
+MAX_PAUSE_SECONDS: Final = 1.0  # before a handler gets another chance to reconnect
 SHORTAGE_REASON: Final = "the worker has run out of file descriptors"
 CLOSED_REASON: Final = "a PostgreSQL connection that the worker's jobs share is closed"
 
@@ -26,14 +28,19 @@ CLOSED_REASON: Final = "a PostgreSQL connection that the worker's jobs share is 
 class FaultWatch:
     """Any thread can call `explain_failure`. A worker that has a fault claims no jobs."""
 
-    def __init__(self) -> None:
+    def __init__(self, ttl_seconds: float) -> None:
+        self._ttl_seconds = ttl_seconds
         self._lacks_descriptors = False
         self._connection_error: ConnectionError | None = None
+        self._paused_until = -math.inf
+        # When each closed connection first failed, and when it first did so a `ttl` later.
         self._first_failures: WeakKeyDictionary[object, float] = WeakKeyDictionary()
+        self._late_failures: WeakKeyDictionary[object, float] = WeakKeyDictionary()
 
     def has_fault(self) -> bool:
         """Return whether a fault has been noticed, and is not known to be over."""
-        return self._lacks_descriptors or self._connection_error is not None
+        is_paused = time.perf_counter() < self._paused_until
+        return is_paused or self._lacks_descriptors or self._connection_error is not None
 
     def explain_failure(self, error: BaseException | None, started_at: float) -> str:
         """Return the fault behind a failure, or nothing. `started_at` is by `time.perf_counter`.
@@ -46,13 +53,24 @@ class FaultWatch:
             return SHORTAGE_REASON
         for connection in _list_closed_connections(error):
             if self._first_failures.setdefault(connection, time.perf_counter()) < started_at:
-                self._connection_error = ConnectionError(
-                    f"{CLOSED_REASON}, so it stops instead of failing them all; "
-                    "restart it, and use a connection pool"
-                )
-                self._connection_error.__cause__ = error
+                self._pause_or_stop(connection, error, started_at)
                 return CLOSED_REASON
         return ""
+
+    def _pause_or_stop(
+        self, connection: object, error: BaseException | None, started_at: float
+    ) -> None:
+        """Only an attempt that starts after a failure shows that no handler has reconnected."""
+        now = time.perf_counter()
+        self._paused_until = now + min(MAX_PAUSE_SECONDS, self._ttl_seconds / 4)
+        is_late = now - self._first_failures[connection] >= self._ttl_seconds
+        if is_late and self._late_failures.setdefault(connection, now) < started_at:
+            stop = ConnectionError(
+                f"{CLOSED_REASON}, so it stops instead of failing them all; "
+                "restart it, and use a connection pool"
+            )
+            stop.__cause__ = error
+            self._connection_error = stop
 
     def check(self, *, is_idle: bool) -> None:
         """End a fault that is over. Raise it if it lasts although all attempts are recorded."""

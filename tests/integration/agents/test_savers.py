@@ -8,6 +8,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, closing, suppress
 from contextvars import copy_context
@@ -371,9 +372,29 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
         add("a", "b", "c")
         with PostgresSaver.from_conn_string(self.url) as saver:
             saver.setup()
-            self.assertRaisesRegex(ConnectionError, "closed", work, handler, attempts=1)
+            self.assertRaisesRegex(ConnectionError, "closed", work, handler, attempts=1, ttl=1)
         jobs = [(job.state, job.attempts) for job in status("a", "b", "c").jobs]
         self.assertEqual(jobs, [("done", 1), ("given up", 1), ("waiting", 0)])
+        self.assertLess(sum(each.event == "requeued" for each in history("c")), 10)
+
+    def test_handler_that_reconnects_keeps_its_worker_and_its_attempts(self):
+        def handler(held):
+            runs.append(held.name)
+            if len(runs) == 4:  # the last failure comes more than a ttl after the first
+                clock.perf_counter = lambda: time.perf_counter() + 1000
+            if len(runs) <= 4:
+                closed.execute("SELECT 1")
+
+        runs = []
+        add("a", "b")
+        with psycopg.connect(self.url) as closed:
+            pass
+        with (
+            mock.patch("leasekit.worker.faults.MAX_PAUSE_SECONDS", 0),
+            mock.patch("leasekit.worker.faults.time", perf_counter=time.perf_counter) as clock,
+        ):
+            self.assertEqual(work(handler, attempts=1), ["a"])
+        self.assertEqual(runs, list("abbbb"))
 
     def test_job_that_loses_a_saver_of_its_own_fails_as_usual(self):
         def handler(held):
@@ -418,7 +439,7 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
         with psycopg.connect(self.url) as closed:
             pass
         with self.assertRaises(ConnectionError):
-            asyncio.run(coroutines.work(handler, concurrency=2))
+            asyncio.run(coroutines.work(handler, concurrency=2, ttl=1))
         states = {job.name: (job.state, job.attempts) for job in status("mail", "b").jobs}
         self.assertEqual(states, {"mail": ("done", 1), "b": ("waiting", 0)})
 
