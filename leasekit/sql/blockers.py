@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Parameters, Row
@@ -58,10 +57,13 @@ async def select_suspects(adapter: Adapter, name: str, writers: list[Writer]) ->
 
 
 async def _select(adapter: Adapter, template: str, parameters: Parameters) -> list[Row]:
-    rows: list[Row] = []
     parameters = {**parameters, "timeout": QUERY_TIMEOUT}
-    with suppress(Exception):  # a hosting service can withhold the views
+    try:
         _, rows = await adapter.execute_all([statements.LOWER_TIMEOUT, template], parameters)
+    except Exception:  # a hosting service can withhold the views
+        # If the server has closed the connection, its reason becomes the context of this error.
+        await adapter.execute(statements.ROLL_BACK_LOCK, {})
+        return []
     await adapter.execute(statements.ROLL_BACK_LOCK, {})
     return rows
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -17,6 +18,7 @@ from typing import Final
 from leasekit.backends.base import Parameters, Row
 from leasekit.backends.lock_holder import describe_process, find_lock_holder
 from leasekit.effects.write_gate import WriteGate
+from leasekit.events.exceptions import walk_exceptions
 from leasekit.events.logger import get_logger
 from leasekit.jobs.lock_waits import Blockage, find_blockage
 from leasekit.sql import blockers, statements
@@ -26,6 +28,7 @@ from leasekit.sql.state import FencedTransaction, state_of
 LOCK_TIMEOUT: Final = "55P03"  # SQLSTATEs
 QUERY_CANCELLED: Final = "57014"
 NO_TRANSACTION: Final = "25P01"
+TRANSACTION_TIMEOUT: Final = "25P04"
 ENCLOSED_WAIT_SECONDS: Final = 2.0  # for a transaction that has started a graph in the background
 MIN_LATER_WAIT_SECONDS: Final = 5.0  # the server looks for a deadlock only after a second
 MAX_TIMEOUT_SECONDS: Final = 2_000_000  # lock_timeout has 31 bits for milliseconds
@@ -35,6 +38,11 @@ SERVER_REMEDY: Final = (
     "set idle_in_transaction_session_timeout to let the server end such transactions"
 )
 ENCLOSED_REMEDY: Final = "commit before you run the graph, and call fence inside its nodes"
+# The server has closed the connection, so nothing can ask it who has the lock.
+TIMED_OUT: Final = Blockage(
+    "its connection was closed while it waited for its fence, as by transaction_timeout",
+    may_be_own=True,
+)
 
 
 class ServerLock:
@@ -65,6 +73,15 @@ class ServerLock:
         decision = self._gate.calls.decision
         if decision and find_blockage(decision) and self._may_stop():
             raise decision  # the handler has caught it, and must not wait again
+        try:
+            return await self._keep_trying(template, parameters)
+        except Exception as error:
+            is_timeout = any(map(_can_be_transaction_timeout, walk_exceptions(error)))
+            if is_timeout and self._gate.lock_waits.is_waiting():
+                TIMED_OUT.attach_to(error)
+            raise
+
+    async def _keep_trying(self, template: str, parameters: Parameters) -> Row:
         script = [statements.BEGIN_LOCK, statements.LOWER_TIMEOUT, template, statements.KEEP_LOCK]
         while True:
             timeout = f"{math.ceil(min(self._timeout_seconds, MAX_TIMEOUT_SECONDS) * 1000)}ms"
@@ -159,7 +176,14 @@ def _enclosed_error(gate: WriteGate) -> RuntimeError:
     )
 
 
-def _sqlstate_of(error: Exception) -> str | None:
+def _can_be_transaction_timeout(error: BaseException) -> bool:
+    """psycopg2 discards the code with which the server closes a connection."""
+    if code := _sqlstate_of(error):
+        return code == TRANSACTION_TIMEOUT
+    return isinstance(error, getattr(sys.modules.get("psycopg2"), "OperationalError", ()))
+
+
+def _sqlstate_of(error: BaseException) -> str | None:
     """Django and SQLAlchemy wrap the driver's exception, and psycopg2 calls the code `pgcode`."""
     for each in error, error.__cause__:
         if code := getattr(each, "sqlstate", None) or getattr(each, "pgcode", None):

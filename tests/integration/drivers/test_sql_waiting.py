@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from psycopg.errors import LockNotAvailable, QueryCanceled
+from sqlalchemy import create_engine
 
 from leasekit import Cancelled, add, cancel, history, hold
-from tests.integration.support.applications import PostgresApplicationMixin
+from tests.integration.support.applications import PostgresApplicationMixin, SQLAlchemyApplication
 from tests.sql import test_waiting
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.holds import TIMEOUT_SECONDS
@@ -94,6 +95,36 @@ class JobTest(ServerTestCase):
                 self.app, self.runs = self.connect(options=options), 0
                 given_up = self.work_once(self.seal_in_first_run, limit=limit, ttl=1)
                 self.assertEqual((given_up, self.runs), ([], 2))
+
+    def use_transaction_timeout(self):
+        if self.app.connection.info.server_version < 170000:
+            self.skipTest("it requires PostgreSQL 17")
+        self.timeout_options = f"{self.options} -ctransaction_timeout=500ms"
+        self.app = self.connect(options=self.timeout_options)
+
+    def test_transaction_timeout_during_the_wait_uses_no_attempt(self):
+        self.use_transaction_timeout()
+        with self.paused_writer():
+            self.assertEqual((self.work_once(self.seal_in_first_run, ttl=30), self.runs), ([], 2))
+
+    def test_transaction_timeout_uses_no_attempt_although_psycopg2_hides_its_code(self):
+        self.use_transaction_timeout()
+        arguments = {"options": self.timeout_options}
+        engine = create_engine("postgresql+psycopg2://", connect_args=arguments)
+        self.addCleanup(engine.dispose)
+        with self.paused_writer(), engine.connect() as connection:
+            self.app = SQLAlchemyApplication(connection)
+            self.assertEqual((self.work_once(self.seal_in_first_run, ttl=30), self.runs), ([], 2))
+
+    def test_transaction_timeout_before_the_wait_counts(self):
+        def handler(held):
+            with self.app.begin():
+                backend = f"SELECT 1 FROM pg_stat_activity WHERE pid = {pid_of(self.app)}"
+                self.wait_until(lambda: not self.committed(backend))
+                self.app.call("fence", held)
+
+        self.use_transaction_timeout()
+        self.assertEqual((self.work_once(handler, ttl=30), self.runs), (["job"], 1))
 
     def test_locked_table_frees_the_slot(self):
         migration = self.connect()
