@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import NamedTuple
 
 from leasekit.effects import outlines
 from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, BoundStep
-from leasekit.effects.outlines import Outline, Outlines
+from leasekit.effects.outlines import Outline, Outlines, Path
 
 
 class _Step(NamedTuple):
@@ -50,21 +51,72 @@ class _Step(NamedTuple):
         return outlines.is_generated(old) if new is None else outlines.is_alike(new, old)
 
 
+_Types = frozenset[tuple[Path, str | None]]
+_Contents = dict[Path, Hashable]
+
+
+class _Group:
+    """The steps of one tool whose values in `once_per` have the same summary."""
+
+    def __init__(self, parameters: Iterable[str]) -> None:
+        self.parameters = set(parameters)
+        self.by_outline: dict[str, list[_Step]] = {}
+        self._indexes: dict[Hashable, dict[Hashable, list[_Step]]] = {}
+
+    def list_all(self) -> list[_Step]:
+        """Return all the steps."""
+        return [step for steps in self.by_outline.values() for step in steps]
+
+    def list_candidates(self, types: _Types, contents: _Contents) -> Iterator[_Step]:
+        """Yield the steps that can resemble a call with other types, such as a None."""
+        kinds = dict(types)
+        for own_types in self._by_types:
+            must_be_equal = tuple(
+                path
+                for path, kind in own_types
+                if path in kinds and (kind is None or kinds[path] in (kind, None))
+            )
+            index = self._get_index(own_types, must_be_equal)
+            yield from index.get(tuple(map(contents.get, must_be_equal)), ())
+
+    @cached_property
+    def _by_types(self) -> dict[_Types, list[tuple[_Contents, _Step]]]:
+        found = defaultdict(list)
+        for step in self.list_all():
+            types, contents = _flatten(step.once_per)
+            found[types].append((contents, step))
+        return found
+
+    def _get_index(self, types: _Types, paths: tuple[Path, ...]) -> dict[Hashable, list[_Step]]:
+        """Return the steps with those types, by their contents at the paths."""
+        if (types, paths) not in self._indexes:
+            index: dict[Hashable, list[_Step]] = defaultdict(list)
+            for contents, step in self._by_types[types]:
+                index[tuple(map(contents.get, paths))].append(step)
+            self._indexes[types, paths] = index
+        return self._indexes[types, paths]
+
+
+def _flatten(once_per: Outlines) -> tuple[_Types, _Contents]:
+    parts = list(outlines.flatten(["dict", once_per]))
+    return frozenset(each[:2] for each in parts), {path: content for path, _, content in parts}
+
+
 class EarlierSteps:
     """Any thread can use it."""
 
     def __init__(self, stored: Mapping[str, BoundStep]) -> None:
         self._stored = {k: v for k, v in stored.items() if v.binding is not UNKNOWN_BINDING}
-        # By tool, by the summary of `once_per`, and by its whole outline.
-        self._index: dict[str, dict[Hashable, dict[str, list[_Step]]]] = defaultdict(dict)
+        # By tool, and by the summary of `once_per`.
+        self._index: dict[str, dict[Hashable, _Group]] = defaultdict(dict)
         self._renamed: dict[str, str] = {}  # by the name that a call has now
         self._used: set[str] = set()  # by this attempt
         for name, (state, epoch, *_, binding) in self._stored.items():
             if state != "cleared" and "(" in name:  # an effect can have a binding too
                 once_per = binding.once_per or outlines.parse(name) or {}
                 summary, whole = _keys_of(once_per)
-                group = self._index[_tool_of(name)].setdefault(summary, {})
-                group.setdefault(whole, []).append(_Step(name, epoch, binding, once_per))
+                group = self._index[_tool_of(name)].setdefault(summary, _Group(once_per))
+                group.by_outline.setdefault(whole, []).append(_Step(name, epoch, binding, once_per))
 
     def find(self, name: str, arguments: Arguments) -> tuple[str, str | None]:
         """Return the step of a call, and any other one that may have been the same call.
@@ -92,12 +144,18 @@ class EarlierSteps:
         own = self._stored.get(name)
         once_per = arguments.once_per or outlines.parse(name) or {}
         summary, whole = _keys_of(once_per)
+        types, contents = _flatten(once_per)
         for key, group in self._index[_tool_of(name)].items():
-            for steps in [group.get(whole, [])] if key == summary else group.values():
-                for step in steps:
-                    is_candidate = step.name != name and not _are_distinct(own, step)
-                    if is_candidate and step.resembles(arguments, once_per):
-                        yield step
+            if key == summary:
+                steps = group.by_outline.get(whole, [])
+            elif group.parameters == once_per.keys():
+                steps = list(group.list_candidates(types, contents))
+            else:
+                steps = group.list_all()
+            for step in steps:
+                is_candidate = step.name != name and not _are_distinct(own, step)
+                if is_candidate and step.resembles(arguments, once_per):
+                    yield step
 
 
 def _are_distinct(own: BoundStep | None, step: _Step) -> bool:

@@ -10,7 +10,7 @@ import datetime
 import decimal
 import json
 import re
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -29,6 +29,7 @@ BOOLEANS: Final = {  # as pydantic reads them
 PARAMETER: Final = re.compile(r"(?:, )?(\w+)=")  # in the name of a step
 
 Outline = list[Any]
+Path = tuple[str | int, ...]
 Outlines = Mapping[str, Outline]  # by the parameters in `once_per`
 
 
@@ -114,6 +115,22 @@ def summarize(each: Outline) -> Hashable:
     if isinstance(content, list):
         return kind, frozenset(map(summarize, content))
     return str(kind)
+
+
+def flatten(each: Outline, path: Path = ()) -> Iterator[tuple[Path, str | None, Hashable]]:
+    """Yield the path, the type and the content of each part that `is_alike` compares by its path.
+
+    A null has no type, and the content of a container is `...`. If two outlines are alike, their
+    parts with one path have equal contents, unless they have two different types.
+    """
+    kind, content = each
+    if isinstance(content, (dict, list)):
+        yield path, kind, ...
+        if kind not in SETS:
+            for key, part in content.items() if isinstance(content, dict) else enumerate(content):
+                yield from flatten(part, (*path, key))
+    elif kind != GENERATED:
+        yield path, None if content is None else kind, content
 
 
 def is_alike(one: Outline, other: Outline) -> bool:
