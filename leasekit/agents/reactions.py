@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from leasekit.agents.requests import Output, ParsedRequest, text_of
+from leasekit.effects.calls import ticks
 from leasekit.effects.recording import Failure, Place
 
 # As the frameworks report an exception. JSON can have such words in a successful output.
@@ -27,13 +29,46 @@ class Reaction(NamedTuple):
     output: Output | None = None  # that has the exception's text
 
 
+class Conversations:
+    """The order in which one holder's conversations began. Any thread can use it.
+
+    A model cannot call a tool before its first reply. What began earlier is therefore no part of
+    its calls, whatever their outputs say.
+    """
+
+    def __init__(self) -> None:
+        self._first_tries: dict[str, int] = {}  # by the step of each request
+        self._requests: dict[str, int] = {}  # the same ticks, by its history
+        self._first_replies: dict[str, int] = {}  # by the keys of each reply in the conversation
+
+    def note_request(self, step: str, request: ParsedRequest) -> None:
+        """Note a request, or its retry."""
+        self._requests[request.history] = self._first_tries.setdefault(step, next(ticks))
+
+    def note_reply(self, request: ParsedRequest, keys: Iterable[str]) -> None:
+        """Note a reply, with the keys by which a later request can continue it."""
+        tick = self.find_first_reply(request) if request.latest_outputs else next(ticks)
+        for key in filter(None, keys):
+            self._first_replies.setdefault(key, tick)
+
+    def find_opening(self, request: ParsedRequest) -> int:
+        """Return when the user's latest text in a request was first sent."""
+        return self._requests.get(request.find_opening()) or self._requests[request.history]
+
+    def find_first_reply(self, request: ParsedRequest) -> int:
+        """Return when a request's conversation got its first call, or 0 if that is unknown."""
+        return self._first_replies.get(request.continues, 0)
+
+
 def to_words(value: object) -> str:
     """Return the words of some JSON, each between spaces. They survive being quoted in JSON."""
     words = _WORD.findall(_ESCAPED_SPACE.sub(" ", json.dumps(value)))
     return f" {' '.join(words)} " if words else ""
 
 
-def find_reaction(request: ParsedRequest, place: Place, failure: Failure) -> Reaction | None:
+def find_reaction(
+    request: ParsedRequest, place: Place, failure: Failure, conversations: Conversations
+) -> Reaction | None:
     """Return how a request reacts to a failure, if it does."""
     clue, latest = to_words(failure.clue)[:MAX_CLUE_LENGTH], request.latest_outputs
     if failure.subject:  # a request, which a sub-agent can have made
@@ -49,6 +84,8 @@ def find_reaction(request: ParsedRequest, place: Place, failure: Failure) -> Rea
                 return Reaction(failure.had_no_effect, output)
         if clue and clue in to_words(request.question):
             return Reaction(failure.had_no_effect)
+    if failure.began_tick < conversations.find_first_reply(request):
+        return None
     return next((Reaction(False, output) for output in latest if is_error(output)), None)
 
 

@@ -20,6 +20,8 @@ from enum import Enum
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+from leasekit.callables import has_type
+
 DIGEST_LENGTH: Final = 32  # hexadecimal digits
 MAX_SHOWN_LENGTH: Final = 100  # of a value in the name of a step
 # `str` returns the whole value of an instance of any class that these modules define.
@@ -181,8 +183,13 @@ def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ())
         return describe(part, is_hidden=is_hidden or is_omitted, path=path)
 
     if (attributes := read_attributes(value)) is not None:
-        parts = {k: describe_part(v, is_omitted=hides(value, k)) for k, v in attributes.items()}
-        return {tag: {k: part for k, part in parts.items() if _is_compared(value, k, part)}}
+        chosen = {name for name in attributes if _can_be_chosen(value, name)}
+        parts = {
+            name: describe_part(part, is_omitted=hides(value, name))
+            for name, part in attributes.items()
+            if name in chosen or not hides(value, name)  # another one can be a lazy object
+        }
+        return {tag: {k: parts[k] for k in chosen if not _is_default(value, k, parts[k])}}
     if isinstance(value, OrderedDict):
         return {tag: describe_part(list(value.items()))}
     if isinstance(value, dict):
@@ -210,16 +217,25 @@ def hides(owner: Any, name: str) -> bool:
     return bool(field.exclude) if field else name in owner.__private_attributes__
 
 
-def _is_compared(owner: Any, name: str, description: object) -> bool:
+def _can_be_chosen(owner: Any, name: str) -> bool:
     """Ignore what no caller has chosen: a release can add it, and it can differ each time."""
     if not is_model(owner):  # only an InitVar passes a value to an attribute that is not a field
         kinds = (str(each.type) for each in owner.__dataclass_fields__.values())
         return not hides(owner, name) or any("InitVar" in each for each in kinds)
-    field = type(owner).model_fields.get(name) or owner.__private_attributes__.get(name)
-    if field is None:
+    field = _find_field(owner, name)
+    if field is None or field.default_factory is None:
         return True
-    if field.default_factory is not None:
-        if isinstance(value := getattr(owner, name), (list, dict, set)):
-            return bool(value)  # the caller can fill it without setting it
-        return name in owner.model_fields_set
-    return _dump(description) != _dump(describe(field.default, is_hidden=True))
+    if has_type(value := getattr(owner, name), list, dict, set):
+        return bool(value)  # the caller can fill it without setting it
+    return name in owner.model_fields_set
+
+
+def _is_default(owner: Any, name: str, description: object) -> bool:
+    field = _find_field(owner, name) if is_model(owner) else None
+    if field is None or field.default_factory is not None:
+        return False
+    return _dump(description) == _dump(describe(field.default, is_hidden=True))
+
+
+def _find_field(model: Any, name: str) -> Any:
+    return type(model).model_fields.get(name) or model.__private_attributes__.get(name)

@@ -5,13 +5,12 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from traceback import walk_tb
 from types import FunctionType, MethodType
 from typing import Final
 
-from leasekit.callables import list_bound_values
+from leasekit.callables import has_type, list_bound_values, read_own_attributes
 
 SUSPENSIONS: Final = "GraphInterrupt", "NodeInterrupt", "ApprovalRequired", "CallDeferred"
 
@@ -34,7 +33,7 @@ def check_has_no_retries(tool: str, function: Callable[..., object], ignored: li
     if (module := sys.modules.get("agents.mcp.server")) is None:
         return
     for each in _list_used_objects(function, ignored):
-        if issubclass(type(each), module.MCPServer) and vars(each).get("max_retry_attempts"):
+        if has_type(each, module.MCPServer) and read_own_attributes(each).get("max_retry_attempts"):
             raise TypeError(
                 f"{tool} was not called, because its MCP server retries a request that has failed, "
                 "which can act twice; remove max_retry_attempts, or pass repeat=True if the "
@@ -52,9 +51,9 @@ def _list_used_objects(function: Callable[..., object], ignored: list[object]) -
     for each in found:
         if id(each) not in seen:
             seen.add(id(each))
-            with suppress(Exception):  # it has no attributes of its own
-                if issubclass(type(each), (partial, FunctionType, MethodType)):
-                    found += list_bound_values(each)
-                else:
-                    found += (vars(each)[name] for name in names if name in vars(each))
+            if has_type(each, partial, FunctionType, MethodType):
+                found += list_bound_values(each)
+            else:
+                attributes = read_own_attributes(each)
+                found += (attributes[name] for name in names if name in attributes)
     return found

@@ -10,20 +10,26 @@ from functools import lru_cache, partial
 from types import FunctionType
 from typing import Any, Final, NamedTuple, cast
 
-from leasekit.callables import list_closure_values
+from leasekit import langgraph_internals as internals
+from leasekit.callables import has_type, list_closure_values, read_own_attributes
 from leasekit.effects.encoding import digest
 from leasekit.effects.write_gate import WriteGate
 from leasekit.events.logger import warn_once
+from leasekit.langgraph_internals import (
+    CALL_KEY,
+    ERROR,
+    INTERRUPT,
+    READ_KEY,
+    RESUME,
+    RESUMING_KEY,
+    RUNTIME_KEY,
+    SAVER_KEY,
+    SCRATCHPAD_KEY,
+    SEND_KIND,
+)
 
-RESUMING_KEY: Final = "__pregel_resuming"
-SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
-SAVER_KEY: Final = "__pregel_checkpointer"
-READ_KEY: Final = "__pregel_read"
-ERROR_CHANNEL: Final = "__error__"
-RESUME_CHANNEL: Final = "__resume__"
-UNFINISHED_CHANNELS: Final = ERROR_CHANNEL, "__interrupt__", RESUME_CHANNEL
+UNFINISHED_CHANNELS: Final = ERROR, INTERRUPT, RESUME
 NESTING_MARK: Final = "|"
-SEND_KIND: Final = "__pregel_push"
 MAX_SENDS: Final = 1000  # of one superstep; the later ones share a position
 CLOCK_SEQUENCES: Final = 2**14
 PROGRESS_ATTRIBUTE: Final = "_leases_progress"  # of a fenced saver
@@ -38,18 +44,19 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
         return
     with suppress(AttributeError, KeyError, RuntimeError):
         yield sys.modules["langgraph.config"].get_config()["configurable"]
-    pending, seen = [function], set()
+    pending: list[Any] = [function]
+    seen = set()
     for each in pending:
         if id(each) in seen:
             continue
         seen.add(id(each))
-        if isinstance(each, partial):
+        if has_type(each, partial):
             pending += each.func, *each.args, *each.keywords.values()
-        elif isinstance(each, FunctionType):
+        elif has_type(each, FunctionType):
             pending += list_closure_values(each)
         elif type(each).__name__ == "ToolRuntime":
-            pending.append(getattr(each, "config", None))
-        elif type(each) is dict and isinstance(config := each.get("configurable"), dict):
+            pending.append(read_own_attributes(each).get("config"))
+        elif type(each) is dict and type(config := each.get("configurable")) is dict:
             yield config
 
 
@@ -75,7 +82,8 @@ class Task(NamedTuple):
     supersteps: Sequence[str] = ()  # from the outermost graph, as are the IDs
     ids: Sequence[Sequence[str]] = ()  # the digests of a checkpoint's ID and a task's
     run: object = None  # the same object until the graph is resumed
-    retry: object = None  # the same object until the node is retried
+    retry: object = None  # equal until the node is retried
+    can_hide_retry: bool = False  # whether `retry` can stay equal even then
     answer_count: int = 0  # for its calls of `interrupt`, whether they are used or not
     used_answer_count: int = 0  # so far in this run
     has_saver: bool = False
@@ -103,6 +111,20 @@ def are_parallel(ids: Sequence[Sequence[str]], other_ids: Sequence[Sequence[str]
     return False
 
 
+def check_internals(gate: WriteGate, function: object, *, needs_position: bool) -> None:
+    """Raise GiveUp if LangGraph lacks a private name that a call in the running task needs."""
+    config = next(list_configs(function), {})
+    namespace = config.get("checkpoint_ns")
+    if not namespace or namespace == _find_outer_namespace(gate):
+        return
+    if config.get(SAVER_KEY, "thread_id" in config):  # every saver needs a thread
+        internals.require(internals.TO_FOLLOW_SAVER)
+    if needs_position:
+        internals.require(internals.TO_LOCATE_TASK)
+        if NESTING_MARK in namespace:
+            internals.require(internals.TO_LOCATE_SUBGRAPH)
+
+
 def locate_task(gate: WriteGate, function: object) -> Task:
     """Return the calling task. Its IDs change without a saver, or if a crash loses a checkpoint."""
     config = next(list_configs(function), {})
@@ -116,13 +138,17 @@ def locate_task(gate: WriteGate, function: object) -> Task:
     parts, checkpoints = namespace.split(NESTING_MARK), config.get("checkpoint_map", {})
     outer = [(NESTING_MARK.join(parts[:depth]), each) for depth, each in enumerate(parts[:-1])]
     sends = [_find_send_index(graph, checkpoints.get(graph), each) for graph, each in outer]
+    is_old = bool(internals.find_old_version())  # it can keep its counters when it retries a node
+    execution = getattr(config.get(RUNTIME_KEY), "execution_info", None) if is_old else None
+    attempt = getattr(execution, "node_attempt", None)
     return Task(
         thread=str(config.get("thread_id")) if is_fenced else "",
         names=[[name for name, _, _ in levels], sends, _list_names(getattr(task, "path", ()))],
         supersteps=[superstep_of(each) for each in dict.fromkeys(starts)],  # a @task has none
         ids=[[digest(each) for each in pair] for pair in zip(starts, task_ids, strict=False)],
         run=getattr(task, "writes", None),
-        retry=getattr(config.get(SCRATCHPAD_KEY), "interrupt_counter", None),
+        retry=(getattr(config.get(SCRATCHPAD_KEY), "interrupt_counter", None), attempt),
+        can_hide_retry=is_old and not attempt and _has_retry_policy(config),
         answer_count=_count_answers(config.get(SCRATCHPAD_KEY)),
         used_answer_count=_count_used_answers(getattr(task, "writes", ())),
         has_saver=bool(config.get(SAVER_KEY)),
@@ -143,6 +169,12 @@ def _find_send_index(graph: str, checkpoint_id: str | None, task: str) -> int | 
     return None
 
 
+def _has_retry_policy(config: Mapping[str, Any]) -> bool:
+    with suppress(AttributeError, LookupError, TypeError):
+        return bool(config[CALL_KEY].args[0]().retry_policy)  # from a weak reference to the task
+    return False
+
+
 def _count_answers(scratchpad: Any) -> int:
     with suppress(AttributeError):
         get_answer = getattr(scratchpad.get_null_resume, "original", scratchpad.get_null_resume)
@@ -154,7 +186,7 @@ def _count_answers(scratchpad: Any) -> int:
 def _count_used_answers(writes: Iterable[Any]) -> int:
     """`interrupt` writes the answers up to the one that it returns."""
     found = (each for each in tuple(writes) if isinstance(each, tuple))
-    return max((len(each[1]) for each in found if each[0] == RESUME_CHANNEL), default=0)
+    return max((len(each[1]) for each in found if each[0] == RESUME), default=0)
 
 
 def _list_names(path: object) -> object:
@@ -246,6 +278,37 @@ def discard_result(gate: WriteGate, function: object, error: Exception) -> None:
                 )
 
 
+class RunningTask:
+    """The task of the code that creates it. Outside any, it is always current and never ends."""
+
+    def __init__(self) -> None:
+        config = next(list_configs(None), {})
+        self._namespace = config.get("checkpoint_ns") or ""
+        self._writes: deque[Any] = getattr(_task_of(config), "writes", deque())
+        self._failing_write: _FailingWrite | None = None
+
+    def is_current(self) -> bool:
+        """Return whether the running code is in the task, or in one of its subgraphs."""
+        namespace = next(list_configs(None), {}).get("checkpoint_ns") or ""
+        return namespace.startswith(self._namespace)
+
+    def has_ended(self) -> bool:
+        """Return whether the task has a result or an error."""
+        return any(isinstance(each, tuple) and each[0] != RESUME for each in tuple(self._writes))
+
+    def withhold_result(self, gate: WriteGate, error: Exception) -> None:
+        """Like `discard_result`, but only until `release_result`. Call it inside the task."""
+        for config in _list_saved_tasks(gate, None):
+            if not hasattr(config[SAVER_KEY], PROGRESS_ATTRIBUTE):
+                self._failing_write = _FailingWrite(error, self._writes)
+                self._writes.appendleft(self._failing_write)
+
+    def release_result(self) -> None:
+        """Let a saver record the task's result."""
+        with suppress(ValueError):  # nothing was withheld, or the node has been retried
+            self._writes.remove(self._failing_write)
+
+
 class _FailingWrite:
     """Raises an exception when LangGraph reads a task's writes, unless the task has failed."""
 
@@ -255,7 +318,7 @@ class _FailingWrite:
 
     def __getitem__(self, index: int) -> object:
         last = self._writes[-1]
-        if self._has_raised or isinstance(last, _FailingWrite) or last[0] != ERROR_CHANNEL:
+        if self._has_raised or isinstance(last, _FailingWrite) or last[0] != ERROR:
             self._has_raised = True
             raise self._error
         return last[index]

@@ -30,13 +30,13 @@ from leasekit.effects import protocol, store
 from leasekit.effects.binding import UNKNOWN_POSITION, Arguments, Binding
 from leasekit.effects.calls import ActiveCall, enclosing_calls, has_work_context
 from leasekit.effects.encoding import digest
-from leasekit.effects.graph_runs import SCRATCHPAD_KEY, list_configs
+from leasekit.effects.graph_runs import list_configs
 from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
 from leasekit.events.logger import warn_once
+from leasekit.langgraph_internals import COUNTERS, SCRATCHPAD_KEY
 
-INTERRUPTS: Final = "interrupt_counter"
-COUNTERS: Final = INTERRUPTS, "subgraph_counter", "call_counter"
+INTERRUPTS: Final = COUNTERS[0]
 WAITING: Final = "waiting"  # stored like a counter; not empty while the step has an open question
 CHECK: Final = "check"  # with the number of an intent, it replaces a digest in a `Taker`
 DOUBTFUL: Final = "doubtful"  # likewise, for what was taken between a failed call and its success

@@ -56,6 +56,7 @@ class Failure(NamedTuple):
     is_replay: bool = False
     subject: str = ""  # of a request; its fallback has the same one
     model: str = ""  # of a request; its fallback has another one
+    began_tick: int = 0  # of a tool's call, or of the agent's run that has made a request
 
 
 class Answered(NamedTuple):
@@ -145,7 +146,7 @@ class Recording:
         """A task that runs again takes the same steps, as it would in a later attempt."""
         task = place.task
         run = self._runs.get(key := repr(task.ids))
-        if run is None or run.task.run is not task.run or run.task.retry is not task.retry:
+        if run is None or run.task.run is not task.run or run.task.retry != task.retry:
             for slot in reversed(run.slots if run else []):
                 is_retry = run is not None and run.task.run is task.run
                 if slot.reply and not (is_retry and self._is_unused(slot.reply, task)):
@@ -189,6 +190,18 @@ class Recording:
                 return unused.pop(similar.step), False
             self._sizes[family] += 1
             return Slot(f"{family}/{self._sizes[family] - 1}", parts, place.task.ids), True
+
+    def may_have_replaced_reply(self, task_id: str) -> bool:
+        """Return whether a task has repeated a request, perhaps in a retry that nothing shows."""
+        with self._lock:
+            requests = [
+                (slot.step.rpartition("/")[0], slot.reply.binding.request.answer_count)
+                for run in self._runs.values()
+                if run.task.can_hide_retry and run.slots and run.task.ids[-1][1] == digest(task_id)
+                for slot in run.slots
+                if slot.reply and slot.reply.binding.request
+            ]
+        return len(set(requests)) < len(requests)
 
     def release(self, slot: Slot) -> None:
         """Offer a step that has not delivered a reply to the next request, which is its retry."""

@@ -17,6 +17,7 @@ from leasekit.effects.recording import Place, name_place
 from leasekit.effects.steps import steps_of
 from leasekit.effects.transitions import Call
 from leasekit.effects.write_gate import WriteGate
+from leasekit.errors import GiveUp
 from leasekit.jobs.operations import read_scope
 from leases import LeaseLost
 
@@ -65,6 +66,15 @@ class StepCall(ActiveCall):
     def _is_for_agent(self) -> bool:
         """Return whether the work uses a recording client, a shared tool or a turn."""
         return bool(self._steps.recording.has_requests or self.calls.shared_tools or self._mark)
+
+    def check_graph(self, function: object = None, *, needs_position: bool) -> None:
+        """Decide the work if this release of LangGraph keeps the call from being replayed."""
+        needs_position = needs_position or bool(self._steps.turns)
+        try:
+            graph_runs.check_internals(self._gate, function, needs_position=needs_position)
+        except GiveUp as error:
+            self.decide(error)
+            raise
 
     def locate(self, function: object = None) -> Place:
         """Return what encloses the running code. `function` can have a task's config."""

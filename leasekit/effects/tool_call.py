@@ -123,6 +123,7 @@ class ToolCall(FunctionCall):
             failure = Failure(
                 refusal, strip_prefix(self.step), self.place, clue, had_no_effect, is_replay
             )
+            failure = failure._replace(began_tick=self._created_tick)
             self._steps.recording.note_failure(self.identity, failure)
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:

@@ -10,6 +10,8 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
+from leasekit.callables import has_type
+
 TOOL_METHODS: Final = "_run", "_arun"
 
 
@@ -22,10 +24,10 @@ def find_fields(values: Mapping[str, object]) -> dict[str, object]:
     frame = base and inspect.currentframe()
     while base and frame:
         variables = frame.f_locals if frame.f_code.co_name in TOOL_METHODS else {}
-        if isinstance(variables.get("self"), base):
+        if has_type(variables.get("self"), base):
             fields = getattr(variables["self"].args_schema, "model_fields", {})
             keywords = variables.get("kwargs")
-            received = {**variables, **(keywords if isinstance(keywords, dict) else {})}
+            received = {**variables, **(keywords if type(keywords) is dict else {})}
             shared = fields.keys() & received.keys() & values.keys()
             return {
                 name: fields[name] for name in shared if _is_passed_on(received[name], values[name])
@@ -36,5 +38,5 @@ def find_fields(values: Mapping[str, object]) -> dict[str, object]:
 
 def _is_passed_on(received: object, value: object) -> bool:
     """A value of another type can be a conversion, as from a UUID to its `hex`, or an item."""
-    is_container = isinstance(received, (list, tuple, set, frozenset, dict))
+    is_container = has_type(received, list, tuple, set, frozenset, dict)
     return received is value or (type(received) is not type(value) and not is_container)

@@ -41,6 +41,7 @@ class WriteGate:
         has_raised: Whether the user's code has ended with an exception.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
+        call_checks: Each can decide the work before a call starts, and then returns the decision.
         prepare_end_checks: Reads what those checks need, if the work can still succeed. It gets
             the `is_async` of `finish`.
         failure_watchers: Each gets the exception with which the user's code ends, if there is one.
@@ -70,6 +71,7 @@ class WriteGate:
         self.outer_context = copy_context()
         self.calls = Calls(client.ttl_ms / 1000)
         self.end_checks: dict[object, EndCheck] = {}
+        self.call_checks: dict[object, EndCheck] = {}
         self.prepare_end_checks: Callable[[bool], Awaitable[None]] | None = None
         self.failure_watchers: list[Callable[[BaseException], None]] = []
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
@@ -151,8 +153,15 @@ class WriteGate:
                 "a forked child cannot use the lease"
             )
 
+    def run_call_checks(self) -> Exception | None:
+        """Return the first decision that `call_checks` make now."""
+        decisions = [check() for check in self.call_checks.copy().values()]
+        return next(filter(None, decisions), None)
+
     def check_may_call(self, call: ActiveCall) -> None:
         """Raise an exception unless an effect, a tool or a checkpoint may start."""
+        if self.call_checks:
+            self.run_call_checks()
         ancestors = call.list_ancestors()
         if ancestors and (failure := ancestors[0].failure):
             raise failure

@@ -49,6 +49,8 @@ class FencedAccess:
 
         async def write() -> _Result:
             on_admission()
+            if decision := self._gate.run_call_checks():  # a task can end without any result
+                raise decision
             if sites := list_skippable_sites(self._gate):
                 owe = partial(owe_provisionally, sites=sites)
                 await self._gate.call_database(owe, is_async=self.saver.is_async)

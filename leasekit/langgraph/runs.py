@@ -16,14 +16,9 @@ from types import FrameType
 from typing import Any, Final
 
 from leasekit.effects.graph_runs import has_finished, superstep_of
+from leasekit.langgraph_internals import ANSWERS_KEY, BRANCH, INTERRUPT, SENDS
 
-ANSWERS_KEY: Final = "__pregel_resume_map"  # in the config of a run
-INPUT_TASK: Final = "00000000-0000-0000-0000-000000000000"  # which has the writes of a `Command`
-RESUME: Final = "__resume__"
-INTERRUPT: Final = "__interrupt__"
-HANDLED: Final = "__error_source_node__"  # accompanies an error for which the node has a handler
-SENDS: Final = "__pregel_tasks"
-TRIGGERS: Final = "__start__", SENDS, "branch:to:"  # the channels that start a task
+TRIGGERS: Final = "__start__", SENDS, BRANCH  # the channels that start a task
 JOIN: Final = "join:"  # followed by the nodes for which a task waits, as in `a+b`
 INTERRUPT_ID: Final = re.compile("[0-9a-f]{32}")
 WITHOUT_ID: Final = ""  # stands for the ID of an answer that has none

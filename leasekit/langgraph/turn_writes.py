@@ -14,9 +14,10 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, Final, Literal, NamedTuple
 
-from leasekit.effects.graph_runs import ERROR_CHANNEL, has_finished, superstep_of
+from leasekit.effects.graph_runs import has_finished, superstep_of
 from leasekit.langgraph import runs
-from leasekit.langgraph.runs import HANDLED, INPUT_TASK, INTERRUPT, RESUME, WITHOUT_ID, Run
+from leasekit.langgraph.runs import WITHOUT_ID, Run
+from leasekit.langgraph_internals import ERROR, HANDLED, INPUT_TASK, INTERRUPT, RESUME
 
 TURN_KEY: Final = "leases_turn"  # in a checkpoint's metadata
 Ending = Literal["asked", "failed", "cancelled"]  # of a node
@@ -141,6 +142,6 @@ class TurnWrites:
 
 
 def _list_endings(writes: dict[str, object]) -> list[Ending]:
-    if ERROR_CHANNEL in writes and HANDLED not in writes:
-        return ["cancelled" if isinstance(writes[ERROR_CHANNEL], CancelledError) else "failed"]
+    if ERROR in writes and HANDLED not in writes:
+        return ["cancelled" if isinstance(writes[ERROR], CancelledError) else "failed"]
     return ["asked"] if INTERRUPT in writes else []

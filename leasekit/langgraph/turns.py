@@ -12,6 +12,7 @@ from collections.abc import Coroutine
 from functools import partial
 from typing import Any, Final, Protocol
 
+from leasekit import langgraph_internals as internals
 from leasekit.backends.base import FILE_SCHEME, Session, clock
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.concurrency.tasks import wait_despite_cancellation
@@ -113,6 +114,8 @@ class TurnContextManager:
     # ---- Beginning
 
     async def _begin(self) -> None:
+        internals.warn_if_old()
+        internals.require(internals.TO_RUN_TURN)
         threads = state_of(self._gate).thread_ids
         if self._thread_id in threads:
             raise RuntimeError(

@@ -15,6 +15,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from leasekit.callables import has_type
+
 COUNT_WAITERS: Final = """
 SELECT count(*) FROM pg_locks WHERE NOT granted AND %s = ANY(pg_blocking_pids(pid))
 """
@@ -79,8 +81,7 @@ def _find_sessions(objects: list[object]) -> Iterator[ServerSession]:
 
 
 def _instances(objects: list[object], cls: type) -> Iterator[Any]:
-    # `isinstance` would evaluate lazy proxies, such as Django's.
-    return (each for each in objects if issubclass(type(each), cls))
+    return (each for each in objects if has_type(each, cls))
 
 
 def is_blocking(session: ServerSession) -> bool:

@@ -7,8 +7,9 @@ import uuid
 from collections.abc import Iterable
 from contextlib import suppress
 from decimal import Decimal
-from types import SimpleNamespace
+from types import MethodType, SimpleNamespace
 from typing import Annotated
+from unittest import mock
 
 from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.tools import BaseTool, tool
@@ -30,6 +31,7 @@ from pydantic.dataclasses import dataclass as pydantic_dataclass
 from pydantic_ai import DeferredToolRequests
 
 from leasekit import EffectResultUnavailable, GiveUp, NotPerformed, ToolConflict
+from leasekit.agents import tool as shared_tool
 from tests.effects import test_tool_values
 from tests.effects.support import ValueTestCase
 
@@ -115,16 +117,33 @@ class ModelArgumentTest(ValueTestCase):
                 graph.invoke(start, config)
         self.assertEqual(len(self.calls), 1)
 
-    def test_missing_argument_in_a_graph_cannot_be_corrected(self):
-        def book(what):
-            self.calls.append(what)
+    def test_no_search_evaluates_a_lazy_object(self):
+        class Lazy:
+            def evaluate(lazy, *_):
+                self.calls.append("evaluated")
+                raise KeyError
 
-        def node(state):
-            self.assertRaises(TypeError, held.tool(once_per=[])(book))
-            held.tool(once_per=[])(book)("tea")
+            __getattribute__ = __call__ = evaluate
 
-        with self.assertRaises(TypeError), self.hold() as held:
-            StateGraph(dict).add_node(node).add_edge(START, "node").compile().invoke({})
+        class Proxy(Lazy):
+            __class__ = __dict__ = property(Lazy.evaluate)
+
+        class Message(BaseModel):
+            _client: object = PrivateAttr(default_factory=Lazy)
+
+        @shared_tool(once_per=[], ignore=["context"])
+        def notify(context, message):
+            return "sent" if message else [lazy.send, proxy.send, method, config]
+
+        def _run(self):  # the name of a LangChain tool's method
+            return notify(self, Message())
+
+        lazy, proxy = Lazy(), Proxy()
+        method, config = MethodType(lazy, proxy), {"configurable": lazy}
+        sdk = {"agents.mcp.server": SimpleNamespace(MCPServer=type("MCPServer", (), {}))}
+        with mock.patch("leasekit.effects.frameworks.sys", modules=sdk), self.hold():
+            self.assertEqual(_run(lazy), "sent")
+        self.assertEqual(self.calls, [])
 
     def test_call_that_was_refused_for_an_unset_field_is_no_conflict_in_a_replay(self):
         def update(item):
@@ -374,8 +393,23 @@ class ModelResultTest(test_tool_values.ResultTest):
         self.assert_replays(annotation, "paid")
         self.assertRaises(EffectResultUnavailable, self.pay, annotation, DeferredToolRequests())
 
+    def test_union_stores_every_member_but_the_output_of_a_framework(self):
+        message = ToolMessage("paid", tool_call_id="1")
+        for annotation, stored, output in (
+            (str | Command, "paid", Command(goto="next")),
+            (Command[str] | Item | None, Item(), Command()),
+            (Annotated[str | ToolMessage, "text"], "paid", message),
+            (list[Item | ToolMessage], [Item()], [message]),
+        ):
+            with self.subTest(annotation):
+                self.assert_replays(annotation, stored)
+                name = f"output of {annotation}"
+                for _ in range(2):
+                    self.assertRaises(EffectResultUnavailable, self.pay, annotation, output, name)
+                self.assertEqual(self.calls.count(name), 1)
+
     def test_output_of_a_framework_is_refused(self):
-        for annotation in Command, Command[str] | str, list[ToolMessage]:
+        for annotation in Command, Command[str] | None, Command | ToolMessage, list[ToolMessage]:
 
             def call(held, annotation=annotation):
                 def hand_over() -> annotation:

@@ -9,7 +9,7 @@ import httpx2
 import openai
 
 from leasekit import GiveUp, NotPerformed, resolve, retry
-from leasekit.agents import async_http_client, tool
+from leasekit.agents import async_http_client, current, tool
 from tests.integration.agents.models import URL
 from tests.integration.agents.protocols import format_event, new_id
 from tests.integration.agents.requests import HISTORIES, RecordingTestCase
@@ -280,6 +280,46 @@ class RecordingTest(RecordingTestCase):
         for name, second in zip(reactions, [503, 503, 200, 200, 200], strict=True):
             self.fail_primary_once(lambda: httpx2.Response(503))
             self.assertEqual([self.attempt(handler, name=name) for _ in range(2)], [503, second])
+
+    def test_output_reports_no_failure_of_a_call_that_began_before_its_conversation(self):
+        def request():
+            body = {"model": "primary", "input": "a"}
+            return self.client().post(URL_PATH, json=body).is_success
+
+        def handler(held):
+            outcomes = [call()] if "before" in order else []
+            self.post("responses", input=[question])
+            outcomes += [call()] if "inside" in order else []
+            self.pay(self.post("responses", input=[question, tool_call, report]))
+            return outcomes[-1]
+
+        @tool(once_per=[], repeat=True)
+        def read():
+            if current().epoch == 1:
+                raise OSError
+
+        def call_tool():
+            with suppress(OSError):
+                return read() is None
+            return False
+
+        def answer(request):
+            is_down = request["model"] == "primary" and current().epoch == 1
+            return httpx2.Response(503) if is_down else ("text", [])
+
+        self.answer, question = answer, {"role": "user", "content": "Review b."}
+        tool_call, output = HISTORIES["responses"]
+        report = {**output, "output": "12 passed, 0 failed"}
+        for call, order, is_retried in (
+            (request, "before", True),
+            (request, "before, and again inside", True),
+            (request, "inside", False),
+            (call_tool, "before", True),
+            (call_tool, "inside", False),
+        ):
+            with self.subTest(name := f"{call.__name__} {order}"):
+                outcomes = [self.attempt(handler, name=name) for _ in range(2)]
+                self.assertEqual(outcomes, [False, is_retried])
 
     def test_only_a_reply_on_which_no_tool_has_acted_can_be_discarded(self):
         @tool(once_per=[])
