@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import threading
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
@@ -34,6 +35,8 @@ def has_type(value: object, *kinds: type) -> bool:
 
 def read_own_attributes(value: object) -> Mapping[str, object]:
     """Like `vars`, but return nothing for a proxy, or for a value that has no `__dict__`."""
+    if type(value) is threading.local:  # whose attributes only its own lookup finds
+        return vars(value)
     for members in map(vars, type(value).__mro__[:-1]):
         is_computed = "__dict__" in members and not has_type(
             members["__dict__"], GetSetDescriptorType, MemberDescriptorType

@@ -38,8 +38,9 @@ class Exchange:
     ) -> Any:
         """Return the response. Only a live stream is not yet recorded by then."""
         call, request = self._call, self._request
+        is_retry = request.headers.get("x-stainless-retry-count", "0") != "0"  # of either SDK
         try:
-            if recorded := await call.begin(str(request.url), body, ignored):
+            if recorded := await call.begin(str(request.url), body, ignored, is_retry=is_retry):
                 return await self._replay(recorded)
             response = await self._watch(send())
             self._content_type = response.headers.get("content-type", "")

@@ -37,13 +37,13 @@ class Conversations:
     """
 
     def __init__(self) -> None:
-        self._first_tries: dict[str, int] = {}  # by the step of each request
-        self._requests: dict[str, int] = {}  # the same ticks, by its history
+        self._requests: dict[str, int] = {}  # the tick of the latest one with each history
         self._first_replies: dict[str, int] = {}  # by the keys of each reply in the conversation
 
-    def note_request(self, step: str, request: ParsedRequest) -> None:
-        """Note a request, or its retry."""
-        self._requests[request.history] = self._first_tries.setdefault(step, next(ticks))
+    def note_request(self, request: ParsedRequest, *, is_retry: bool) -> None:
+        """Note a request. An SDK's own retry continues a call that has begun earlier."""
+        if not (is_retry and request.history in self._requests):
+            self._requests[request.history] = next(ticks)
 
     def note_reply(self, request: ParsedRequest, keys: Iterable[str]) -> None:
         """Note a reply, with the keys by which a later request can continue it."""
@@ -52,7 +52,7 @@ class Conversations:
             self._first_replies.setdefault(key, tick)
 
     def find_opening(self, request: ParsedRequest) -> int:
-        """Return when the user's latest text in a request was first sent."""
+        """Return when the run of a request began, with the user's latest text."""
         return self._requests.get(request.find_opening()) or self._requests[request.history]
 
     def find_first_reply(self, request: ParsedRequest) -> int:

@@ -195,6 +195,7 @@ class Calls:
         requested_verdict: A handler's `GiveUp` or `Retry`, unless it had been told to stop.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_failed_call: Whether any call has raised an exception or was cancelled.
+        has_unknown_outcome: Whether a step has failed that has neither `repeat` nor `check`.
         has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
             used an asynchronous client that records a model.
         shared_tools: Its use of each tool of `leasekit.agents`, until it has ended.
@@ -212,7 +213,7 @@ class Calls:
         self.failure: Exception | None = None
         self.requested_verdict: Verdict | None = None
         self.unfinished: Exception | None = None
-        self.has_failed_call = self.has_async_tools = False
+        self.has_failed_call = self.has_unknown_outcome = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
         self.started_at = time.monotonic()
         self.limit_at = self.in_hook_since = math.inf

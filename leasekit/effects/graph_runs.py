@@ -82,8 +82,9 @@ class Task(NamedTuple):
     supersteps: Sequence[str] = ()  # from the outermost graph, as are the IDs
     ids: Sequence[Sequence[str]] = ()  # the digests of a checkpoint's ID and a task's
     run: object = None  # the same object until the graph is resumed
-    retry: object = None  # equal until the node is retried
-    can_hide_retry: bool = False  # whether `retry` can stay equal even then
+    retry: object = None  # the same object until the node is retried, but an old LangGraph keeps it
+    attempt: int | None = None  # counts those retries, only on an old LangGraph
+    can_hide_retry: bool = False  # whether the node can be retried without a change of either
     answer_count: int = 0  # for its calls of `interrupt`, whether they are used or not
     used_answer_count: int = 0  # so far in this run
     has_saver: bool = False
@@ -138,7 +139,7 @@ def locate_task(gate: WriteGate, function: object) -> Task:
     parts, checkpoints = namespace.split(NESTING_MARK), config.get("checkpoint_map", {})
     outer = [(NESTING_MARK.join(parts[:depth]), each) for depth, each in enumerate(parts[:-1])]
     sends = [_find_send_index(graph, checkpoints.get(graph), each) for graph, each in outer]
-    is_old = bool(internals.find_old_version())  # it can keep its counters when it retries a node
+    is_old = bool(internals.find_old_version())
     execution = getattr(config.get(RUNTIME_KEY), "execution_info", None) if is_old else None
     attempt = getattr(execution, "node_attempt", None)
     return Task(
@@ -147,7 +148,8 @@ def locate_task(gate: WriteGate, function: object) -> Task:
         supersteps=[superstep_of(each) for each in dict.fromkeys(starts)],  # a @task has none
         ids=[[digest(each) for each in pair] for pair in zip(starts, task_ids, strict=False)],
         run=getattr(task, "writes", None),
-        retry=(getattr(config.get(SCRATCHPAD_KEY), "interrupt_counter", None), attempt),
+        retry=getattr(config.get(SCRATCHPAD_KEY), "interrupt_counter", None),
+        attempt=attempt,
         can_hide_retry=is_old and not attempt and _has_retry_policy(config),
         answer_count=_count_answers(config.get(SCRATCHPAD_KEY)),
         used_answer_count=_count_used_answers(getattr(task, "writes", ())),
@@ -296,12 +298,18 @@ class RunningTask:
         """Return whether the task has a result or an error."""
         return any(isinstance(each, tuple) and each[0] != RESUME for each in tuple(self._writes))
 
-    def withhold_result(self, gate: WriteGate, error: Exception) -> None:
-        """Like `discard_result`, but only until `release_result`. Call it inside the task."""
+    def withhold_result(self, gate: WriteGate, error: Exception) -> bool:
+        """Like `discard_result`, but only until `release_result`. Call it inside the task.
+
+        Return False for a `@task` with an unfenced saver, whose caller would still get its result.
+        """
         for config in _list_saved_tasks(gate, None):
             if not hasattr(config[SAVER_KEY], PROGRESS_ATTRIBUTE):
+                if getattr(_task_of(config), "path", [None])[-1] is True:
+                    return False
                 self._failing_write = _FailingWrite(error, self._writes)
                 self._writes.appendleft(self._failing_write)
+        return True
 
     def release_result(self) -> None:
         """Let a saver record the task's result."""

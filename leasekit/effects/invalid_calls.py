@@ -14,6 +14,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Collection, Mapping
 from contextvars import copy_context
+from typing import NamedTuple
 
 from leasekit.effects import encoding, graph_runs
 from leasekit.effects.call_site import CallSite
@@ -21,19 +22,39 @@ from leasekit.effects.calls import ActiveCall, Phase, enclosing_calls
 from leasekit.effects.write_gate import WriteGate
 
 
+class Supplied(NamedTuple):
+    """The JSON of the values that identify an invalid call."""
+
+    once_per: Mapping[str, str]
+    misnamed: Collection[str]  # those under unknown names, if a value in `once_per` is missing
+
+    def matches(self, values: Mapping[str, object]) -> bool:
+        """Return whether the arguments of a valid call repeat these values."""
+        texts = {name: encoding.encode(value).text for name, value in values.items()}
+        has_misnamed = not self.misnamed or any(each in self.misnamed for each in texts.values())
+        return has_misnamed and self.once_per.items() <= texts.items()
+
+
 def encode_supplied(
     signature: inspect.Signature,
     once_per: Collection[str],
     args: tuple[object, ...],
     kwargs: Mapping[str, object],
-) -> dict[str, str] | None:
-    """Return the JSON of each value in `once_per` that a call has, or None if that is unclear."""
+) -> Supplied | None:
+    """Return what identifies a call, or None if that is unclear."""
     parameters = signature.parameters
     takes_any = any(each.kind is each.VAR_KEYWORD for each in parameters.values())
     known = {name: value for name, value in kwargs.items() if takes_any or name in parameters}
     try:
-        values = signature.bind_partial(*args, **known).arguments
-        return {name: encoding.encode(values[name]).text for name in once_per if name in values}
+        bound = signature.bind_partial(*args, **known)
+        values = {name: value for name, value in bound.arguments.items() if name in once_per}
+        bound.apply_defaults()
+        is_complete = all(name in bound.arguments for name in once_per)
+        misnamed = [] if is_complete else [kwargs[name] for name in kwargs.keys() - known.keys()]
+        return Supplied(
+            {name: encoding.encode(value).text for name, value in values.items()},
+            [encoding.encode(value).text for value in misnamed],
+        )
     except Exception:  # a model's own serializer can raise anything
         return None
 
@@ -53,7 +74,7 @@ class InvalidCall:
         self,
         gate: WriteGate,
         tool: str,
-        supplied: Mapping[str, str],
+        supplied: Supplied,
         error: TypeError,
         decide: Callable[[Exception], None],
     ) -> None:
@@ -66,27 +87,26 @@ class InvalidCall:
 
     def wait_for_correction(self) -> None:
         """Keep the callers from being recorded, and the work from succeeding."""
-        if self._check_is_in_time():
+        if self._fail_if_too_late():
             return
-        self._task.withhold_result(self._gate, self._error)
-        self._gate.call_checks[self] = self._check_is_in_time
+        if not self._task.withhold_result(self._gate, self._error):
+            self._fail()
+            return
+        self._gate.call_checks[self] = self._fail_if_too_late
         for checks in self._gate.end_checks, *self._commit_checks:
             checks[self] = self._fail
 
     def note_valid_call(self, tool: str, values: Mapping[str, object]) -> None:
         """End the wait if the running code, which makes that call, corrects this one."""
-        if tool != self._tool or self._check_is_in_time():
+        if tool != self._tool or self._fail_if_too_late():
             return
         is_inside = self._call.parent in (None, *enclosing_calls.get()) and self._task.is_current()
-        if is_inside and all(
-            name in values and encoding.encode(values[name]).text == text
-            for name, text in self._supplied.items()
-        ):
+        if is_inside and self._supplied.matches(values):
             self._task.release_result()
             for checks in self._gate.call_checks, self._gate.end_checks, *self._commit_checks:
                 checks.pop(self, None)
 
-    def _check_is_in_time(self) -> Exception | None:
+    def _fail_if_too_late(self) -> Exception | None:
         is_too_late = (
             self._call.parent not in (None, *self._call.list_ancestors())
             or self._task.has_ended()

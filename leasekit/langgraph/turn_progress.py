@@ -30,9 +30,9 @@ TOKENS_WARNING: Final = (
     "have finished; take the reply from the graph's state"
 )
 HIDDEN_RETRY: Final = (
-    "a node with a RetryPolicy has repeated a model's request and then called interrupt; this "
-    "release of LangGraph does not show whether that was a retry, so the answer could approve a "
-    "reply that nobody has seen; upgrade LangGraph, or call interrupt in a node of its own"
+    "a node with a RetryPolicy has repeated a model's request and then called interrupt; on this "
+    "release of LangGraph, the answer could approve a reply that nobody has seen, so upgrade "
+    "LangGraph, or call interrupt in a node of its own"
 )
 CHANGED_INTERNALS: Final = (
     "this release of LangGraph has unexpected internals, so a turn cannot see its runs; upgrade "

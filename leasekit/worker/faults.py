@@ -42,10 +42,13 @@ class FaultWatch:
         is_paused = time.perf_counter() < self._paused_until
         return is_paused or self._lacks_descriptors or self._connection_error is not None
 
-    def explain_failure(self, error: BaseException | None, started_at: float) -> str:
+    def explain_failure(
+        self, error: BaseException | None, started_at: float, *, can_requeue: bool
+    ) -> str:
         """Return the fault behind a failure, or nothing. `started_at` is by `time.perf_counter`.
 
         The first failure is always the job's own, and its handler may have replaced the connection.
+        Unless the job can be requeued, waiting for that would make one job after another unknown.
         """
         was_lacking = self._lacks_descriptors
         self._lacks_descriptors = _lacks_descriptors()
@@ -53,24 +56,22 @@ class FaultWatch:
             return SHORTAGE_REASON
         for connection in _list_closed_connections(error):
             if self._first_failures.setdefault(connection, time.perf_counter()) < started_at:
-                self._pause_or_stop(connection, error, started_at)
+                pause = min(MAX_PAUSE_SECONDS, self._ttl_seconds / 4)
+                self._paused_until = time.perf_counter() + pause
+                if not can_requeue or self._stays_closed(connection, started_at):
+                    self._connection_error = ConnectionError(
+                        f"{CLOSED_REASON}, so it stops instead of failing them all; "
+                        "restart it, and use a connection pool"
+                    )
+                    self._connection_error.__cause__ = error
                 return CLOSED_REASON
         return ""
 
-    def _pause_or_stop(
-        self, connection: object, error: BaseException | None, started_at: float
-    ) -> None:
+    def _stays_closed(self, connection: object, started_at: float) -> bool:
         """Only an attempt that starts after a failure shows that no handler has reconnected."""
         now = time.perf_counter()
-        self._paused_until = now + min(MAX_PAUSE_SECONDS, self._ttl_seconds / 4)
         is_late = now - self._first_failures[connection] >= self._ttl_seconds
-        if is_late and self._late_failures.setdefault(connection, now) < started_at:
-            stop = ConnectionError(
-                f"{CLOSED_REASON}, so it stops instead of failing them all; "
-                "restart it, and use a connection pool"
-            )
-            stop.__cause__ = error
-            self._connection_error = stop
+        return is_late and self._late_failures.setdefault(connection, now) < started_at
 
     def check(self, *, is_idle: bool) -> None:
         """End a fault that is over. Raise it if it lasts although all attempts are recorded."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import threading
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -138,7 +139,8 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
             return context.services.mail.name
 
         def run(wrap, function):
-            context = SimpleNamespace(services=SimpleNamespace(mail=RETRYING_SERVER))
+            context = SimpleNamespace(services=threading.local())
+            context.services.mail = RETRYING_SERVER
             return wrap(once_per=[], ignore=["context"])(function)(context)
 
         for function in from_global, from_context:

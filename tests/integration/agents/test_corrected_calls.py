@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.func import entrypoint, task
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
 
@@ -73,6 +74,17 @@ class CorrectedCallTest(ModelTestCase):
         builder = StateGraph(State).add_node(wait).add_node(call)
         graph = builder.add_edge(START, "wait").add_edge(START, "call").compile()
         self.assertRaisesRegex(TypeError, "amount", self.run_job, lambda _: graph.invoke({}))
+
+    def test_task_whose_saver_is_unfenced_makes_no_further_call(self):
+        @task
+        def agent():
+            self.omit_amount(None)
+            self.refund("8", 20)
+
+        flow = entrypoint(InMemorySaver())(lambda _: agent().result())
+        with self.assertLogs("leasekit", "WARNING"), self.assertRaisesRegex(TypeError, "amount"):
+            self.run_job(lambda _: flow.invoke(1, CONFIG))
+        self.assertEqual(self.calls, [])
 
     def test_last_node_that_has_only_read_an_answer_is_not_saved_as_finished(self):
         def handler(held):

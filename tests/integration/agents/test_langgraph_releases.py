@@ -16,6 +16,7 @@ from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import langgraph_internals
+from leasekit.agents import tool
 from leasekit.events.logger import warn_once
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
@@ -111,6 +112,19 @@ class OldReleaseTest(TurnTestCase):
     def test_node_that_asks_no_question_can_be_retried(self):
         self.use_retried_node(failing_once(self.ask_model))
         self.assertEqual((len(self.run_turn("a")), len(self.requests)), (2, 2))
+
+    def test_retry_after_a_tool_gets_a_further_reply_that_cannot_be_approved(self):
+        @tool(once_per=["text"], repeat=True)
+        def validate(text):
+            self.calls.append(text)
+            if len(self.calls) == 1:
+                raise OSError
+
+        if not langgraph_internals.find_old_version():
+            self.skipTest("it applies only to an old LangGraph")
+        self.use_retried_node(lambda state: interrupt(validate(self.ask_model(state)["log"][0])))
+        self.assertRaisesRegex(RuntimeError, "RetryPolicy", self.run_turn, "a")
+        self.assertEqual(len(set(self.calls)), 2)
 
     def test_node_without_a_policy_can_offer_two_drafts(self):
         def offer(state):

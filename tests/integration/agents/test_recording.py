@@ -282,14 +282,16 @@ class RecordingTest(RecordingTestCase):
             self.assertEqual([self.attempt(handler, name=name) for _ in range(2)], [503, second])
 
     def test_output_reports_no_failure_of_a_call_that_began_before_its_conversation(self):
-        def request():
+        def request(**options):
             body = {"model": "primary", "input": "a"}
-            return self.client().post(URL_PATH, json=body).is_success
+            return self.client().post(URL_PATH, json=body, **options).is_success
 
         def handler(held):
             outcomes = [call()] if "before" in order else []
             self.post("responses", input=[question])
             outcomes += [call()] if "inside" in order else []
+            if "retry" in order:
+                request(headers={"x-stainless-retry-count": "1"})
             self.pay(self.post("responses", input=[question, tool_call, report]))
             return outcomes[-1]
 
@@ -312,7 +314,8 @@ class RecordingTest(RecordingTestCase):
         report = {**output, "output": "12 passed, 0 failed"}
         for call, order, is_retried in (
             (request, "before", True),
-            (request, "before, and again inside", True),
+            (request, "before, with a late retry of the SDK", True),
+            (request, "before, and again inside", False),
             (request, "inside", False),
             (call_tool, "before", True),
             (call_tool, "inside", False),

@@ -396,6 +396,14 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
             self.assertEqual(work(handler, attempts=1), ["a"])
         self.assertEqual(runs, list("abbbb"))
 
+    def test_worker_stops_at_once_if_the_jobs_become_unknown(self):
+        add("a", "b", "c")
+        with psycopg.connect(self.url) as closed:
+            pass
+        with self.assertRaises(ConnectionError):
+            work(lambda held: held.effect("write", lambda key: closed.execute("SELECT 1")))
+        self.assertEqual(status("c").jobs[0].state, "waiting")
+
     def test_job_that_loses_a_saver_of_its_own_fails_as_usual(self):
         def handler(held):
             with PostgresSaver.from_conn_string(self.url) as saver:

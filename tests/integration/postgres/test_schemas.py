@@ -74,9 +74,9 @@ class SchemaChoiceTest(DatabaseTestCase):
         self.set_role_path(schema)
         with connect() as db:
             add("job", db=db)
-            self.set_role_path("jobs")
-            with pickle.loads(pickle.dumps(db)) as copy:
-                self.assertEqual(status(db=copy).jobs[0].name, "job")
+        self.set_role_path("jobs")
+        with pickle.loads(pickle.dumps(db)) as copy:
+            self.assertEqual(status(db=copy).jobs[0].name, "job")
 
     def test_pickled_handle_keeps_the_search_path_of_its_environment(self):
         with mock.patch.dict(os.environ, PGOPTIONS="-csearch_path=missing,jobs"):
