@@ -1,5 +1,3 @@
-"""A compatibility alias of `leasekit.backends.postgres.backend`."""
+"""An alias of `leasekit.backends.postgres.backend` for pickles. It is not public."""
 
-from leasekit.backends.postgres import PostgresBackend
-
-__all__ = ["PostgresBackend"]
+from leasekit.backends.postgres import PostgresBackend as PostgresBackend
