@@ -13,6 +13,7 @@ from tests.integration.chaos.history_worker import LIMIT_SECONDS
 
 CLOSING_KINDS: Final = {"cancelled": "cancelled", "given_up": "given up", "unknown": "unknown"}
 OPERATOR_KINDS: Final = "cancelled", "retried", "resolved"
+STUCK_DETAIL: Final = "its handler has not returned"
 CLOCK_TOLERANCE_SECONDS: Final = 0.01  # events have the wall-clock time, in whole milliseconds
 # The ending of a hold, by what `hold` raised. Any other exception is a problem in itself.
 HOLD_ENDINGS: Final = {
@@ -151,7 +152,9 @@ class Audit:
         if not self._began[key] or any(each in ending["detail"] for each in ("outage", "stopped")):
             allowed.add("requeued")
         ended = self._ended.get(key)
-        if ended or is_command:
+        # A worker records the timeout of a stuck handler, and can be killed before that returns.
+        was_killed_while_stuck = worker in self._killed and STUCK_DETAIL in ending["detail"]
+        if ended or is_command or was_killed_while_stuck:
             allowed.add("timed_out")
         if ended and ended["error"]:
             allowed.add("failed")

@@ -8,7 +8,7 @@ import logging
 import random
 import time
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from signal import SIGKILL, SIGSTOP
 from subprocess import DEVNULL
@@ -18,6 +18,7 @@ import psycopg
 
 import leasekit
 from leasekit.backends.retry import RetryPolicy
+from leasekit.events.model import ENDING_KINDS
 from tests.integration.chaos.effect_pool import WorkerPool
 from tests.integration.chaos.effect_worker import Kind
 from tests.integration.chaos.history_audit import Evidence
@@ -40,6 +41,7 @@ KINDS: Final = Kind.INLINE, Kind.THREADS, Kind.SHELL, *[HolderKind.HOLDER] * 3
 MIN_CHAOS_SECONDS: Final = 10.0
 MAX_CHAOS_SECONDS: Final = 300.0  # if something in REQUIRED has still not happened
 MIN_OPEN_JOBS: Final = 12
+STUCK_JOB: Final = "job/stuck/hang"
 _REQUIRED_OF_BOTH: Final = (
     "succeeded",
     "failed",
@@ -102,6 +104,7 @@ class HistoryRunTestCase(CommandTest):
         self.journal.write("process", name="OPERATOR", slots=1)
         self.random = random.Random(self.seed)
         self.workers = []
+        self.crash_queues = []
         self.job_numbers = itertools.count()
         self.faults = Counter()
 
@@ -110,9 +113,9 @@ class HistoryRunTestCase(CommandTest):
         self.add_jobs()
         with (self.folder / "followed").open("w") as output:
             follower = self.start("log", "--follow", "--json", stdin=DEVNULL, stdout=output)
-        self.crash_after_each_commit()
+        with self.stuck_worker():
+            self.crash_after_each_commit()
         self.cancel_and_time_out_holds()
-        wait_until(self.read_followed, "the follower has printed an event")
 
         self.pool = WorkerPool(lambda kind, **_: self.start_worker(kind), self.seed, KINDS)
         self.addCleanup(self.pool.wait_for_pauses)
@@ -155,12 +158,28 @@ class HistoryRunTestCase(CommandTest):
         ]
         RetryPolicy(TIMEOUT_SECONDS).call(lambda: leasekit.add(*names))
 
+    @contextmanager
+    def stuck_worker(self):
+        """Run a handler that never returns, and kill its worker once the attempt has an ending."""
+        leasekit.add(STUCK_JOB, queue="stuck")
+        self.crash_queues.append("stuck")
+        worker = self.start_worker(Kind.INLINE, only="stuck")
+        yield
+        wait_until(
+            lambda: any(
+                each["name"] == STUCK_JOB and each["event"] in ENDING_KINDS
+                for each in self.read_followed()
+            ),
+            "the follower has printed the ending of the stuck attempt",
+        )
+        worker.kill(whole_session=True)
+        worker.journal.write("killed")
+
     def crash_after_each_commit(self):
         """Kill a job and a hold after their first commit, others after their second, and so on.
 
         A random signal would rarely fall between a change and an event that was committed apart.
         """
-        self.crash_queues = []
         for kind in Kind.INLINE, HolderKind.HOLDER:
             for number in itertools.count(1):
                 name = f"once/crash/{number}"
@@ -249,6 +268,7 @@ class HistoryRunTestCase(CommandTest):
         counts = Counter(
             f"{'job' if each['name'].startswith('job/') else 'hold'} {each['event']}"
             for each in self.read_followed()
+            if each["name"] != STUCK_JOB  # an ordinary job must time out too
         )
         counts.update(f"{roles[each['worker']]} attempts" for each in entries["began"])
         counts["lost replies"] = len(entries["reply_lost"])

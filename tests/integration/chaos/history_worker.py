@@ -7,8 +7,9 @@ import os
 import random
 import signal
 import sys
+import threading
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from enum import Enum, auto
 from functools import partial
 from pathlib import Path
@@ -92,9 +93,9 @@ class Handler:
         self._journal = journal
 
     def run_job(self, held):
-        """Behave as the last part of the name says, but fail or overrun only in the first epoch."""
+        """Behave as the last part of the name says. Some faults occur only in the first epoch."""
         behavior = held.name.rpartition("/")[2]
-        is_retry = held.epoch > 1 and behavior in ("fail", "overrun")
+        is_retry = held.epoch > 1 and behavior in ("fail", "overrun", "hang")
         return self.run(held, "succeed" if is_retry else behavior)
 
     def run(self, held, behavior):
@@ -103,6 +104,8 @@ class Handler:
                 raise PlannedFailure(behavior)
             if behavior == "overrun":
                 held.lost.wait()
+            if behavior == "hang":
+                _hang()
             if behavior == "linger":
                 time.sleep(LINGER_SECONDS)
             if behavior in ("effect", "decline", "doubt"):
@@ -123,7 +126,7 @@ class Handler:
         write("began")
         try:
             yield
-        except Exception as error:
+        except BaseException as error:  # a worker raises SystemExit in a stuck handler
             write("ended", error=name_error(error), is_lost=held.lost.is_set())
             raise
         write("ended", error=None, is_lost=held.lost.is_set())
@@ -150,6 +153,13 @@ def hold_and_record(journal, name, behavior, **options):
 
 def choose_behavior(rng, weights):
     return rng.choices(list(weights), list(weights.values()))[0]
+
+
+def _hang():
+    """Never return, even if the worker interrupts the handler."""
+    while True:
+        with suppress(SystemExit):
+            threading.Event().wait()
 
 
 def _main(plan):

@@ -13,7 +13,7 @@ import sys
 
 from leasekit.events.model import ENDING_KINDS, STARTING_KINDS
 from tests.integration.chaos.history_audit import Audit, is_reopening, key_of
-from tests.integration.chaos.history_run import HistoryRunTestCase
+from tests.integration.chaos.history_run import STUCK_JOB, HistoryRunTestCase
 from tests.integration.support.sql_process_databases import POSTGRESQL, SQLITE
 
 MAX_PROBLEMS_SHOWN = 10
@@ -35,6 +35,7 @@ class HistoryChaosTests:
         # The controls need the evidence of a run, which takes too long to repeat.
         self.check_that_changed_events_are_detected(evidence)
         self.check_that_follower_errors_are_detected(evidence)
+        self.check_that_unexplained_timeouts_are_detected(evidence)
 
     def check_that_changed_events_are_detected(self, evidence):
         for label, events in list_corruptions(evidence):
@@ -45,6 +46,21 @@ class HistoryChaosTests:
     def check_that_follower_errors_are_detected(self, evidence):
         for followed in evidence.followed[1:], evidence.followed + evidence.followed[:1]:
             self.assertEqual(len(Audit(evidence._replace(followed=followed)).problems), 1)
+
+    def check_that_unexplained_timeouts_are_detected(self, evidence):
+        """A handler may lack an end only if it was reported as stuck, and its worker was killed."""
+        for timeout in evidence.events:
+            if (timeout["name"], timeout["epoch"], timeout["event"]) != (STUCK_JOB, 1, "timed_out"):
+                continue
+            entries = evidence.entries.copy()
+            entries["killed"] = [
+                each for each in entries["killed"] if each["worker"] != timeout["worker"]
+            ]
+            self.assertTrue(Audit(evidence._replace(entries=entries)).problems)
+            events = [
+                {**each, "detail": ""} if each is timeout else each for each in evidence.events
+            ]
+            self.assertTrue(Audit(evidence._replace(events=events, followed=events)).problems)
 
 
 class SQLiteTest(HistoryChaosTests, HistoryRunTestCase):
