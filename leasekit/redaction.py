@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import re
+from collections.abc import Iterable
 from typing import Final
 
 # ---- A database URL, all of which is known to be the URL
@@ -92,8 +94,47 @@ _SIGN: Final = re.compile("://|=|auth|bearer|key|passw|secret|token")  # each ma
 
 def redact_message(text: str) -> str:
     """Replace the passwords, keys and tokens in a message with `***`, and keep the rest."""
+    text = redact_known_secrets(text)
     if not _SIGN.search(text.lower()):
         return text  # the usual case, for which the rest would slow down short jobs
     for pattern in _SECRETS:
         text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)
     return re.sub(_QUERY_PARAMETER, _redact_libpq_parameter, text)
+
+
+# ---- Secrets that this process has seen, which a message can quote in any words
+
+MAX_KNOWN_SECRETS: Final = 4096
+_CREDENTIAL_NAME: Final = rf"{_QUERY_NAME}|.*(?<!idempotency)[_-](?:key|auth|jwt)"
+# When each was last added. It has no lock, which a fork or a signal handler could find taken.
+_known_secrets: Final[dict[str, int]] = {}
+_ticks: Final = itertools.count()
+
+
+def is_name_of_credential(name: str) -> bool:
+    """Return whether a header or a query's parameter carries a secret."""
+    return bool(re.fullmatch(_CREDENTIAL_NAME, name, re.IGNORECASE))
+
+
+def add_known_secrets(secrets: Iterable[str]) -> None:
+    """Let `redact_message` replace these strings, until enough others have followed."""
+    _known_secrets.update(dict.fromkeys(secrets, next(_ticks)))
+    if len(_known_secrets) > MAX_KNOWN_SECRETS:
+        ticks = _known_secrets.copy()
+        for secret in sorted(ticks, key=ticks.__getitem__)[: MAX_KNOWN_SECRETS // 2]:
+            _known_secrets.pop(secret, None)
+
+
+def has_known_secrets() -> bool:
+    """Return whether `redact_known_secrets` can change any text."""
+    return bool(_known_secrets)
+
+
+def redact_known_secrets(text: str) -> str:
+    """Replace the strings from `add_known_secrets` with `***`."""
+    if not _known_secrets:
+        return text
+    quoted = [secret for secret in _known_secrets.copy() if secret in text]
+    for secret in sorted(quoted, key=len, reverse=True):  # one can contain another
+        text = text.replace(secret, "***")
+    return text

@@ -15,9 +15,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
+from types import ModuleType
 from typing import Any, TypeVar, overload
 
 from leasekit.agents.clients import new_client
+from leasekit.agents.matching import check_options
 from leasekit.effects import tools
 from leasekit.events.logger import get_logger
 from leasekit.holds.held import Held, enclosing_work, gate_of
@@ -116,21 +118,37 @@ def tool(
     )
 
 
-def http_client(*, ignore_outputs: Iterable[str] = (), **options: Any) -> Any:
-    """Return an HTTP client for the OpenAI or Anthropic SDK that records a job's model calls.
+def http_client(
+    *,
+    ignore_outputs: Iterable[str] = (),
+    record: Iterable[str] = (),
+    normalize: Callable[[str, Any], tuple[str, Any]] | None = None,
+    library: ModuleType | None = None,
+    **options: Any,
+) -> Any:
+    """Return an HTTP client that records a job's model calls, for a provider's SDK.
 
         client = OpenAI(http_client=http_client())
 
     Each call of the Chat Completions, Completions, Responses or Messages API is a repeatable
     effect of the work that `current` returns. A later attempt gets the recorded reply for the same
-    URL and body. Other requests, and all requests outside a job, pass through.
+    URL and body. Other requests pass through unless `record` lists them, as do all outside a job.
 
-    The client is one of `httpx2`, or of `httpx` if only that is installed, if an SDK that is
-    already imported requires it, or if an option is one of its objects.
+    Like the clients of OpenAI's and Anthropic's SDKs, it follows redirects and opens up to 1,000
+    connections by default. It enables TCP keep-alive unless you pass or mount a transport.
 
     Args:
         ignore_outputs: The names, as the model sees them, of reading tools whose outputs can vary.
             A reply is replayed even if those outputs have changed.
+        record: Path suffixes, such as `":generateContent"`. A POST to such a path is recorded too,
+            by its URL and its whole body. The client reads a 2xx reply to its end, commits it, and
+            then delivers it. The built-in formats take precedence.
+        normalize: Takes the URL and a copy of the body, and returns the pair to compare. The
+            original is sent. The body is a `dict` or a `list` if it is such JSON, and otherwise a
+            `str`; return the same type. An exception fails the attempt before anything is sent.
+        library: The module `httpx` or `httpx2`. The default is `httpx2`, or `httpx` if only that is
+            installed, if an imported SDK of OpenAI or Anthropic requires it, or if an option is one
+            of its objects.
         **options: Those of `httpx2.Client`, such as `proxy`, `limits` or `verify`.
 
     Returns:
@@ -138,16 +156,28 @@ def http_client(*, ignore_outputs: Iterable[str] = (), **options: Any) -> Any:
 
     Raises:
         ImportError: Neither HTTP library is installed.
-        TypeError: `ignore_outputs` is not a list of names.
+        TypeError: An option has the wrong type.
+        ValueError: An item of `record` is not a path suffix.
     """
-    return new_client(ignore_outputs, options, is_async=False)
+    matching = check_options(ignore_outputs, record, normalize)
+    return new_client(matching, library, options, is_async=False)
 
 
-def async_http_client(*, ignore_outputs: Iterable[str] = (), **options: Any) -> Any:
-    """Like `http_client`, for `AsyncOpenAI` and `AsyncAnthropic`.
+def async_http_client(
+    *,
+    ignore_outputs: Iterable[str] = (),
+    record: Iterable[str] = (),
+    normalize: Callable[[str, Any], tuple[str, Any]] | None = None,
+    library: ModuleType | None = None,
+    **options: Any,
+) -> Any:
+    """Like `http_client`, for an asynchronous SDK such as `AsyncOpenAI`.
 
     Args:
         ignore_outputs: As for `http_client`.
+        record: As for `http_client`.
+        normalize: As for `http_client`.
+        library: As for `http_client`.
         **options: Those of `httpx2.AsyncClient`.
 
     Returns:
@@ -155,6 +185,8 @@ def async_http_client(*, ignore_outputs: Iterable[str] = (), **options: Any) -> 
 
     Raises:
         ImportError: Neither HTTP library is installed.
-        TypeError: `ignore_outputs` is not a list of names.
+        TypeError: An option has the wrong type.
+        ValueError: An item of `record` is not a path suffix.
     """
-    return new_client(ignore_outputs, options, is_async=True)
+    matching = check_options(ignore_outputs, record, normalize)
+    return new_client(matching, library, options, is_async=True)

@@ -9,13 +9,18 @@ from __future__ import annotations
 import importlib
 import importlib.util
 import sys
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import nullcontext
 from functools import cache, partial
+from types import ModuleType
 from typing import Any, Final
 
-from leasekit.agents import replies, requests
-from leasekit.agents.exchange import Exchange, read_response
+from leasekit.agents import connections, replies, requests
+from leasekit.agents.credentials import hide_credentials
+from leasekit.agents.exchange import Exchange
+from leasekit.agents.matching import Matching
 from leasekit.agents.model_call import ModelCall, find_gate
+from leasekit.agents.outcome import UNKNOWN_FORMAT_WARNING
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects.encoding import digest
 from leasekit.effects.steps import steps_of
@@ -23,19 +28,19 @@ from leasekit.events.logger import warn_once
 
 LIBRARIES: Final = "httpx2", "httpx"
 SDKS: Final = "openai", "anthropic"
-UNSUPPORTED_WARNING: Final = (
-    "a request to %s is not recorded, because the client knows only the JSON and event-stream "
-    "formats of OpenAI and Anthropic; make that call in held.effect, with repeat=True"
-)
 
 
-def new_client(ignored: Iterable[str], options: Mapping[str, Any], *, is_async: bool) -> Any:
+def new_client(
+    matching: Matching, library: ModuleType | None, options: Mapping[str, Any], *, is_async: bool
+) -> Any:
     """Implement `http_client` and `async_http_client`."""
-    names = list(ignored) if isinstance(ignored, Iterable) else [None]
-    if isinstance(ignored, str) or not all(isinstance(each, str) for each in names):
-        raise TypeError(f"ignore_outputs must be a list of tools' names, not {ignored!r}")
-    client = _class_for(_choose_library(options), is_async)(**options)
-    client._ignored_outputs = frozenset(names)
+    if library is None:
+        library = importlib.import_module(_choose_library(options))
+    elif not isinstance(library, ModuleType) or library.__name__ not in LIBRARIES:
+        raise TypeError(f"library must be the module httpx or httpx2, not {library!r}")
+    client = _class_for(library, is_async)(**connections.add_defaults(library, options))
+    client._matching = matching
+    client._has_own_transport = connections.has_own_transport(options)
     return client
 
 
@@ -53,8 +58,7 @@ def _choose_library(options: Mapping[str, Any]) -> str:
 
 
 @cache
-def _class_for(library: str, is_async: bool) -> type:
-    http = importlib.import_module(library)
+def _class_for(http: ModuleType, is_async: bool) -> type:
     if is_async:
         client, stream = (_AsyncClient, http.AsyncClient), (_AsyncStream, http.AsyncByteStream)
         return type("AsyncRecordingClient", client, _list_attributes(http, stream))
@@ -71,18 +75,25 @@ class _Recorder:
 
     _http: Any
     _stream_class: type
-    _ignored_outputs: frozenset[str]
+    _matching: Matching
+    _has_own_transport: bool
 
     async def _send_and_record(
         self, request: Any, send: Any, *, is_stream: bool, is_async: bool
     ) -> Any:
+        send = partial(self._send_to_server, request, send, is_async=is_async)
         path = request.url.path.rstrip("/")
         gate = find_gate() if request.method == "POST" else None
-        body = None
-        if gate and path.endswith(requests.MODEL_PATHS):
-            body = requests.load_body(await request.aread() if is_async else request.read())
+        if gate and self._matching.may_record(path):
+            content = await request.aread() if is_async else request.read()
+            if selected := self._matching.select(str(request.url), path, content):
+                call = ModelCall(gate, selected, is_async=is_async)
+                exchange = Exchange(
+                    self._http, self._stream_class, request, call, is_async=is_async
+                )
+                return await exchange.respond(partial(send, stream=True), is_stream=is_stream)
         elif gate and path.endswith(requests.UNSUPPORTED_PATHS):
-            warn_once(UNSUPPORTED_WARNING, path)
+            warn_once(UNKNOWN_FORMAT_WARNING, path)
         elif gate and path.endswith(requests.CONVERSATIONS_PATH) and not is_stream:
             creation = await request.aread() if is_async else request.read()
             response = await send(stream=False)
@@ -90,14 +101,21 @@ class _Recorder:
                 departures = steps_of(gate).departures
                 departures.new_conversations[str(conversation)] = digest(repr(creation))
             return response
-        if gate is None or body is None:
-            return await send(stream=is_stream)
-        call = ModelCall(gate, is_async=is_async)
-        response = await Exchange(self._http, request, call, is_async=is_async).respond(
-            body, self._ignored_outputs, partial(send, stream=True), self._stream_class
-        )
-        if not is_stream:
-            await read_response(response, is_async=is_async)
+        return await send(stream=is_stream)
+
+    async def _send_to_server(
+        self, request: Any, send: Any, *, stream: bool, is_async: bool
+    ) -> Any:
+        """Send any request. The error of one that is not recorded can fail a job too."""
+        keeping_alive = connections.keeping_alive(request, is_async=is_async)
+        try:
+            with nullcontext() if self._has_own_transport else keeping_alive:
+                response = await send(stream=stream)
+        except Exception:
+            hide_credentials(request)
+            raise
+        if not response.is_success:
+            hide_credentials(response.request)  # `auth` can have replaced the request
         return response
 
 
@@ -120,40 +138,31 @@ class _AsyncClient(_Recorder):
         return await self._send_and_record(request, send, is_stream=stream, is_async=True)
 
 
-class _Relay:
-    def __init__(self, exchange: Exchange, response: Any) -> None:
-        self._exchange, self._response = exchange, response
+class _Stream:
+    def __init__(self, exchange: Exchange) -> None:
+        self._exchange = exchange
 
-
-class _Stream(_Relay):
     def __iter__(self) -> Iterator[bytes]:
         try:
-            for chunk in self._response.iter_bytes():
-                yield run_synchronously(self._exchange.relay(chunk))
-            yield run_synchronously(self._exchange.relay(None))
-        except BaseException as error:
-            self._exchange.note_error(error)
-            raise
+            while (chunk := run_synchronously(self._exchange.read())) is not None:
+                yield chunk
         finally:
             self.close()
 
     def close(self) -> None:
-        self._exchange.close()
-        self._response.close()
+        run_synchronously(self._exchange.close())
 
 
-class _AsyncStream(_Relay):
+class _AsyncStream:
+    def __init__(self, exchange: Exchange) -> None:
+        self._exchange = exchange
+
     async def __aiter__(self) -> AsyncIterator[bytes]:
         try:
-            async for chunk in self._response.aiter_bytes():
-                yield await self._exchange.relay(chunk)
-            yield await self._exchange.relay(None)
-        except BaseException as error:
-            self._exchange.note_error(error)
-            raise
+            while (chunk := await self._exchange.read()) is not None:
+                yield chunk
         finally:
             await self.aclose()
 
     async def aclose(self) -> None:
-        self._exchange.close()
-        await self._response.aclose()
+        await self._exchange.close()

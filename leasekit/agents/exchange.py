@@ -4,108 +4,150 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Iterator
 from datetime import timedelta
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from leasekit.agents import replies
 from leasekit.agents.failed_requests import CANCELLED
 from leasekit.agents.model_call import ModelCall
-from leasekit.agents.replies import EventStream, Reply
+from leasekit.agents.outcome import STREAM_ERROR, Outcome
+from leasekit.agents.relay import Relay
+from leasekit.agents.replies import EventStream
+from leasekit.agents.stored_replies import Reply, ReplyBuffer
 from leasekit.effects.binding import Refusal
 
+_Result = TypeVar("_Result")
+
 DECODED_HEADERS: Final = "content-encoding", "content-length"  # wrong for a decoded body
-# How a request can fail, besides with a status, an exception of the HTTP library or CANCELLED.
-STREAM_ERROR: Final = "stream"
-CUT_SHORT: Final = "the model's stream has ended before its reply was complete"
 
 
 class Exchange:
-    """The methods suspend only for an asynchronous client. `http` is `httpx2` or `httpx`."""
+    """The methods suspend only for an asynchronous client. `http` is `httpx2` or `httpx`.
 
-    def __init__(self, http: Any, request: Any, call: ModelCall, *, is_async: bool) -> None:
-        self._http, self._request, self._call, self._is_async = http, request, call, is_async
-        self._events = EventStream()
-        self._has_ended = False  # the stream
+    `new_stream` returns that library's stream for the methods `read` and `close` of an exchange.
+    """
+
+    def __init__(
+        self,
+        http: Any,
+        new_stream: Callable[[Exchange], Any],
+        request: Any,
+        call: ModelCall,
+        *,
+        is_async: bool,
+    ) -> None:
+        self._http, self._new_stream, self._is_async = http, new_stream, is_async
+        self._request, self._call, self._selected = request, call, call.selected
+        self._outcome = Outcome(http, request, call)
+        self._response: Any = None  # the server's
+        self._relay: Relay | None = None
+        self._replayed: Iterator[bytes] = iter(())
         self._started_at = time.monotonic()
 
-    async def respond(
-        self,
-        body: dict[str, Any],
-        ignored: Collection[str],
-        send: Callable[[], Awaitable[Any]],
-        new_stream: Callable[[Exchange, Any], Any],
-    ) -> Any:
-        """Return the response. Only a live stream is not yet recorded by then."""
-        call, request = self._call, self._request
-        is_retry = request.headers.get("x-stainless-retry-count", "0") != "0"  # of either SDK
+    async def respond(self, send: Callable[[], Awaitable[Any]], *, is_stream: bool) -> Any:
+        """Return the response. Only a live or an oversized stream is not yet recorded by then."""
+        call = self._call
+        is_retry = self._request.headers.get("x-stainless-retry-count", "0") != "0"  # of either SDK
         try:
-            if recorded := await call.begin(str(request.url), body, ignored, is_retry=is_retry):
-                return await self._replay(recorded)
-            response = await self._watch(send())
-            self._content_type = response.headers.get("content-type", "")
-            may_stream = call.request.is_stream and "json" not in self._content_type
-            if response.is_success and (may_stream or "event-stream" in self._content_type):
-                return self._with_stream(response, new_stream(self, response))
-            await self._record_whole(response)
+            recorded = await call.begin(is_retry=is_retry)
+            may_be_endless = is_stream and (self._selected.is_opaque or call.request.is_stream)
+            if isinstance(recorded, Reply):
+                response = self._replay(recorded, in_chunks=may_be_endless)
+            elif recorded:
+                response = await self._replay_failure(recorded)
+            else:
+                self._response = await self._watch(send())
+                response = await self._receive(in_chunks=may_be_endless)
+            if not is_stream:
+                await self._read_whole(response)
         except BaseException:
-            call.release()
+            await self.close()
             raise
-        call.release()
         return response
 
-    async def _replay(self, recorded: Reply | Refusal) -> Any:
-        if isinstance(recorded, Reply):
-            return self._new_response(200, recorded.content_type, recorded.body)
-        kind, message = recorded.type_name, recorded.message
-        self._call.note_failure(kind, message, is_replay=True)
+    async def read(self) -> bytes | None:
+        """Return the next chunk of a streamed response, or None after the last one."""
+        if self._relay is None:
+            return next(self._replayed, None)
+        return await self._watch(self._relay.read())
+
+    async def close(self) -> None:
+        """Note that the caller has stopped reading."""
         self._call.release()
+        relay = self._relay
+        if relay and not relay.has_ended and relay.events and relay.events.has_unknown_format():
+            self._outcome.warn_of_format()  # an SDK can stop at the last event of its own format
+        if self._response is None:
+            return
+        if self._is_async:
+            await self._response.aclose()
+        else:
+            self._response.close()
+
+    # ---- A recorded response
+
+    def _replay(self, reply: Reply, *, in_chunks: bool) -> Any:
+        status, content_type = reply.status, reply.content_type
+        if not in_chunks:
+            return self._new_response(status, content_type, content=b"".join(reply.iter_body()))
+        self._replayed = reply.iter_body()
+        return self._new_response(status, content_type, stream=self._new_stream(self))
+
+    async def _replay_failure(self, failure: Refusal) -> Any:
+        kind, message = failure.type_name, failure.message
+        self._outcome.note_failure(kind, message, is_replay=True)
         if kind == STREAM_ERROR:
-            return self._new_response(200, "text/event-stream", f"{message}\n\n".encode())
+            return self._new_response(200, "text/event-stream", content=f"{message}\n\n".encode())
         if kind.isdecimal():
-            return self._new_response(int(kind), "application/json", message.encode())
+            return self._new_response(int(kind), "application/json", content=message.encode())
         if kind == CANCELLED:  # let the caller's own timeout pass again
             await self._call.sleep(2 * float(message) + 1)
             kind, message = "ReadTimeout", "the request was cancelled in an earlier attempt"
         raise getattr(self._http, kind, self._http.ReadError)(message, request=self._request)
 
-    def _new_response(self, status: int, content_type: str, body: bytes) -> Any:
+    def _new_response(self, status: int, content_type: str, **body: object) -> Any:
         headers = {"content-type": content_type, "x-should-retry": "false"}
-        response = self._http.Response(status, headers=headers, content=body, request=self._request)
+        response = self._http.Response(status, headers=headers, request=self._request, **body)
         response.elapsed = timedelta()
         return response
 
-    async def _watch(self, operation: Awaitable[Any]) -> Any:
-        try:
-            return await operation
-        except BaseException as error:
-            self.note_error(error)
-            raise
+    # ---- The server's response
 
-    def note_error(self, error: BaseException) -> None:
-        """Note an exception of the HTTP library, or a cancellation."""
-        if self._has_ended:
-            return
-        if isinstance(error, self._http.RequestError):
-            self._call.note_failure(type(error).__name__, str(error))
-        elif isinstance(error, getattr(sys.modules.get("asyncio"), "CancelledError", ())):
-            self._call.note_failure(CANCELLED, f"{time.monotonic() - self._started_at:.1f}")
+    async def _receive(self, *, in_chunks: bool) -> Any:
+        response, is_opaque = self._response, self._selected.is_opaque
+        if not response.is_success:
+            await self._watch(self._read_whole(response))
+            self._outcome.note_failure(str(response.status_code), response.text)
+            return response
+        content_type = response.headers.get("content-type", "")
+        buffer = ReplyBuffer(content_type, response.status_code)
+        may_have_events = self._call.request.is_stream and "json" not in content_type
+        if not is_opaque and (may_have_events or "event-stream" in content_type):
+            events = EventStream(holds_unknown_format=self._selected.is_listed)
+            self._relay = Relay(response, buffer, events, self._outcome, is_async=self._is_async)
+            return self._new_relayed_response()
+        if in_chunks:
+            self._relay = Relay(response, buffer, None, self._outcome, is_async=self._is_async)
+            await self._watch(self._relay.read_ahead())
+            return self._new_relayed_response()
+        await self._watch(self._read_whole(response))
+        buffer.add(response.content)
+        await self._outcome.end_document(buffer.finish(), response.content)
+        return response
 
-    async def _record_whole(self, response: Any) -> None:
-        await self._watch(read_response(response, is_async=self._is_async))
-        reply = replies.load_object(response.content)
-        if response.is_success and reply and not replies.is_failure(reply):
-            whole = Reply(self._content_type, response.content)
-            await self._call.record(whole, replies.list_tool_names(reply))
+    async def _read_whole(self, response: Any) -> None:
+        if self._is_async:
+            await response.aread()
         else:
-            self._call.note_failure(str(response.status_code), response.text)
+            response.read()
 
-    def _with_stream(self, response: Any, stream: Any) -> Any:
+    def _new_relayed_response(self) -> Any:
+        response = self._response
         headers = [(k, v) for k, v in response.headers.multi_items() if k not in DECODED_HEADERS]
         relayed = self._http.Response(
             response.status_code,
             headers=headers,
-            stream=stream,
+            stream=self._new_stream(self),
             request=response.request,
             extensions=response.extensions,
             history=response.history,
@@ -113,40 +155,15 @@ class Exchange:
         relayed.elapsed = timedelta()
         return relayed
 
-    async def relay(self, chunk: bytes | None) -> bytes:
-        """Take the stream's next chunk, or None at its end. Return what the caller may see."""
-        events = self._events
-        if self._has_ended:
-            return chunk or b""
-        if chunk is None:
-            events.note_end()
-        visible = events.feed(chunk or b"")
-        if events.failed_event:
-            self._call.note_failure(STREAM_ERROR, events.failed_event.decode(errors="replace"))
-            self._call.release()  # a retry can precede `close`
-        elif events.is_complete:
-            await self._call.record(Reply(self._content_type, events.body()), events.tool_names)
-        elif chunk is None:  # an SDK would return the fragment as if it were the reply
-            raise self._http.RemoteProtocolError(CUT_SHORT, request=self._request)
-        else:
-            return visible
-        self._has_ended = True
-        return visible + events.remainder()
-
-    def close(self) -> None:
-        """Note that the caller has stopped reading the stream."""
-        self._call.release()
-
-
-async def read_response(response: Any, *, is_async: bool) -> None:
-    """Read the whole body, and close the response even after an error."""
-    if not is_async:
+    async def _watch(self, operation: Awaitable[_Result]) -> _Result:
+        """Note an exception of the HTTP library, or a cancellation, before the reply's end."""
         try:
-            response.read()
-        finally:
-            response.close()
-        return
-    try:
-        await response.aread()
-    finally:
-        await response.aclose()
+            return await operation
+        except BaseException as error:
+            if self._relay and self._relay.has_ended:
+                raise
+            if isinstance(error, self._http.RequestError):
+                self._outcome.note_failure(type(error).__name__, str(error))
+            elif isinstance(error, getattr(sys.modules.get("asyncio"), "CancelledError", ())):
+                self._outcome.note_failure(CANCELLED, f"{time.monotonic() - self._started_at:.1f}")
+            raise

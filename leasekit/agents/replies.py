@@ -1,17 +1,21 @@
-"""Tell whether a model's reply is complete and successful, and pack it for storage.
+"""Tell whether a model's reply is complete and successful.
 
 This module knows the reply formats of OpenAI and Anthropic.
 """
 
 from __future__ import annotations
 
-import base64
 import json
 import re
-import zlib
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-COMPRESSION_LEVEL: Final = 1  # a stream is so repetitive that higher ones gain little
+from leasekit.agents.stored_replies import Reply
+
+MAX_PARSED_BYTES: Final = 32_000_000  # of one event in a stream
+# The finish reasons of a generation that the server has interrupted.
+ABORT_REASONS: Final = "error", "abort", "insufficient_system_resource", "network_error"
+IDLE_EVENTS: Final = "ping", "keepalive"  # which any format can have
+KNOWN_EVENT: Final = re.compile(r"(?:message|content_block)_(?:start|delta|stop)|response\..+")
 FINAL_EVENTS: Final = "message_stop", "response.completed", "response.incomplete"
 FAILED_EVENTS: Final = "error", "response.failed", "response.error"
 EVENT_END: Final = re.compile(rb"\r?\n\r?\n|\r\r")
@@ -30,31 +34,15 @@ CONTENT: Final = re.compile(
 )
 
 
-class Reply(NamedTuple):
-    """All that is stored of a response."""
-
-    content_type: str
-    body: bytes
-
-    def find_id(self) -> str:
-        """Return the first ID in it, which is its own."""
-        match = FIRST_ID.search(self.body)
-        return match[1].decode(errors="replace") if match else ""
-
-    def is_empty(self) -> bool:
-        """Return whether it has neither text nor a call."""
-        return not CONTENT.search(self.body)
-
-    def pack(self) -> list[str]:
-        """Return the reply as JSON."""
-        compressed = zlib.compress(self.body, COMPRESSION_LEVEL)
-        return [self.content_type, base64.b64encode(compressed).decode()]
+def find_id(reply: Reply) -> str:
+    """Return the first ID in a reply, which is its own."""
+    match = reply.search(FIRST_ID)
+    return match[1].decode(errors="replace") if match else ""
 
 
-def unpack(stored: list[str]) -> Reply:
-    """Undo `Reply.pack`."""
-    content_type, text = stored
-    return Reply(content_type, zlib.decompress(base64.b64decode(text)))
+def is_empty(reply: Reply) -> bool:
+    """Return whether a reply has neither text nor a call."""
+    return not reply.search(CONTENT)
 
 
 def load_object(text: bytes) -> dict[str, Any]:
@@ -69,7 +57,33 @@ def load_object(text: bytes) -> dict[str, Any]:
 def is_failure(reply: dict[str, Any]) -> bool:
     """Return whether a reply or an event reports an error. Gateways do that with status 200."""
     has_failed = reply.get("status") in ("failed", "cancelled") or reply.get("error")
-    return bool(has_failed or "error" in _list_finish_reasons(reply))
+    return bool(has_failed) or is_aborted(reply)
+
+
+def has_choice(reply: dict[str, Any]) -> bool:
+    """Return whether a reply or an event has at least one choice."""
+    return bool(reply.get("choices"))
+
+
+def has_chat_format(reply: dict[str, Any]) -> bool:
+    """Return whether a reply or an event has the field for choices, even an empty one."""
+    return "choices" in reply
+
+
+def is_aborted(reply: dict[str, Any]) -> bool:
+    """Return whether the server has interrupted the generation of a reply or an event."""
+    return any(each in ABORT_REASONS for each in _list_finish_reasons(reply))
+
+
+def without_text(reply: dict[str, Any]) -> dict[str, Any]:
+    """Return an aborted reply with empty choices, which keep their finish reasons."""
+    message = {"role": "assistant", "content": ""}
+    choices = [
+        {"index": index, "finish_reason": reason, "message": message, "text": ""}
+        for index, reason in enumerate(_list_finish_reasons(reply))
+    ]
+    kept = "id", "object", "created", "model", "usage", "error"
+    return {**{key: reply[key] for key in kept if key in reply}, "choices": choices}
 
 
 def _list_finish_reasons(reply: dict[str, Any]) -> list[object]:
@@ -92,49 +106,56 @@ def list_tool_names(reply: dict[str, Any]) -> dict[str, str]:
 
 
 class EventStream:
-    """Passes server-sent events on, but holds back the first that shows the end, and all others.
+    """Passes server-sent events on, until one shows the end. It keeps only an unfinished event.
 
     Attributes:
-        is_complete: Whether the stream has ended successfully.
+        is_complete: Whether the stream has had a known end.
+        has_result: Whether it has had a choice, or the final event of a format without choices.
         failed_event: The first event that has reported an error, if one has.
         tool_names: As `list_tool_names` returns them.
     """
 
-    def __init__(self) -> None:
-        self.is_complete = False
+    def __init__(self, *, holds_unknown_format: bool) -> None:
+        self.is_complete = self.has_result = False
         self.failed_event = b""
         self.tool_names: dict[str, str] = {}
-        self._received = bytearray()
-        self._parsed_length = self._passed_length = 0
+        self._holds_unknown_format = holds_unknown_format  # in which any event can be the last
+        self._unparsed = bytearray()
+        self._has_data = self._has_choices_field = self._has_known_type = False
         self._is_ending = self._has_finish_reason = False
 
-    def feed(self, chunk: bytes) -> bytes:
-        """Add a chunk, and return what the caller may see now."""
-        start = max(self._parsed_length, len(self._received) - len(b"\r\n\r"))
-        self._received += chunk
-        passed = self._passed_length
-        for end in [match.end() for match in EVENT_END.finditer(self._received, start)]:
-            self._read_event(bytes(self._received[self._parsed_length : end]))
-            self._parsed_length = end
+    def feed(self, chunk: bytes, *, is_last: bool) -> bytes:
+        """Add a chunk, and return the further events that the caller may see now."""
+        start = max(0, len(self._unparsed) - len(b"\r\n\r"))
+        self._unparsed += chunk
+        parsed_length = visible_length = 0
+        for end in [match.end() for match in EVENT_END.finditer(self._unparsed, start)]:
+            self._read_event(bytes(self._unparsed[parsed_length:end]), is_terminated=True)
+            parsed_length = end
             if not self._is_ending:
-                self._passed_length = end
-        return bytes(self._received[passed : self._passed_length])
+                visible_length = end
+        visible = bytes(self._unparsed[:visible_length])
+        del self._unparsed[:parsed_length]
+        if is_last:  # some servers omit `[DONE]`, or a last newline
+            self._read_event(bytes(self._unparsed), is_terminated=False)
+            self.is_complete |= self._has_finish_reason
+        return visible
 
-    def note_end(self) -> None:
-        """Note that the server has closed the stream. Some omit `[DONE]`, or a last newline."""
-        self._read_event(bytes(self._received[self._parsed_length :]))
-        self.is_complete |= self._has_finish_reason
+    def has_ended(self) -> bool:
+        """Return whether an event has completed or failed the reply."""
+        return self.is_complete or bool(self.failed_event)
 
-    def body(self) -> bytes:
-        """Return all that was received."""
-        return bytes(self._received)
+    def has_unknown_format(self) -> bool:
+        """Return whether there are data events, and none is one of OpenAI or Anthropic."""
+        return self._has_data and not (self._has_choices_field or self._has_known_type)
 
-    def remainder(self) -> bytes:
-        """Return what `feed` has held back."""
-        return bytes(self._received[self._passed_length :])
+    def is_event_too_large(self) -> bool:
+        """Return whether the unfinished event is too large to keep."""
+        return len(self._unparsed) > MAX_PARSED_BYTES
 
-    def _read_event(self, event: bytes) -> None:
-        if not MAY_END.search(event):
+    def _read_event(self, event: bytes, *, is_terminated: bool) -> None:
+        is_known = self.has_result or (self._has_known_type and b'"choices"' not in event)
+        if is_known and not MAY_END.search(event):
             return
         fields = [line.partition(b":")[::2] for line in event.splitlines()]
         text = b"\n".join(value for name, value in fields if name == b"data").strip()
@@ -147,11 +168,16 @@ class EventStream:
             self.failed_event = self.failed_event or event
         self.tool_names.update(list_tool_names(response or data))
         self._has_finish_reason |= bool(_list_finish_reasons(data))
-        if (kind in FINAL_EVENTS and data) or text == b"[DONE]":
-            self.is_complete = True
+        if kind not in IDLE_EVENTS:
+            self._has_data |= bool(data) or (is_terminated and text not in (b"", b"[DONE]"))
+        self._has_choices_field |= has_chat_format(data)
+        self._has_known_type |= bool(KNOWN_EVENT.fullmatch(kind))
+        is_final = kind in FINAL_EVENTS and bool(data)
+        self.has_result |= is_final or has_choice(data)
+        self.is_complete |= is_final or text == b"[DONE]"
         self._is_ending |= (
-            self.is_complete
-            or bool(self.failed_event)
+            self.has_ended()
             or self._has_finish_reason
             or kind == "message_delta"
+            or (self._holds_unknown_format and self.has_unknown_format())
         )

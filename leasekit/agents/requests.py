@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
@@ -23,6 +23,8 @@ MODEL_PATHS: Final = (
     ":rawPredict",  # and on Vertex
     ":streamRawPredict",
 )
+MODEL_FIELDS: Final = "model", "anthropic_version", "messages", "prompt"  # a body has one or more
+CHAT_PATH: Final = "/chat/completions"
 CONVERSATIONS_PATH: Final = "/conversations"
 UNSUPPORTED_PATHS: Final = ":generateContent", ":streamGenerateContent", "-with-response-stream"
 # The Agents SDK generates one for each run. It chooses a server, and does not affect the reply.
@@ -63,9 +65,12 @@ class Output(NamedTuple):
 class ParsedRequest(NamedTuple):
     """What recording needs to know about a request."""
 
-    outline: str  # a digest of the URL, and of the body without its parts
+    url: str
+    body: object  # without its parts
+    outline: str  # a digest of those two
     parts: dict[str, str]  # their digests, by the digests of their descriptions
     compared: dict[str, str]  # the descriptions of those that are not ignored, by the same keys
+    calls: list[tuple[str, str]]  # the call's ID and the tool's name for each output
     latest_outputs: list[Output]  # those that follow the model's last call
     question: str  # the user's latest text
     subject: str  # a digest that a fallback's request shares, even in another format
@@ -80,16 +85,19 @@ class ParsedRequest(NamedTuple):
     repeated_topics: dict[str, bool]
 
 
-def load_body(content: bytes) -> dict[str, Any] | None:
-    """Return the JSON of a request to one of MODEL_PATHS, unless another service has that path."""
+def load_body(content: bytes) -> dict[str, Any] | list[Any] | str:
+    """Return a request's JSON object or array, or else its text."""
     try:
         body = json.loads(content)
     except ValueError:
-        return None
-    is_for_model = isinstance(body, dict) and (
-        "model" in body or "anthropic_version" in body or "messages" in body or "prompt" in body
-    )
-    return body if is_for_model else None
+        body = None
+    return body if isinstance(body, (dict, list)) else content.decode(errors="surrogateescape")
+
+
+def has_known_format(path: str, body: object) -> bool:
+    """Return whether `parse` suits a request. Another service can have one of MODEL_PATHS."""
+    is_for_model = isinstance(body, dict) and any(field in body for field in MODEL_FIELDS)
+    return is_for_model and path.endswith(MODEL_PATHS)
 
 
 def parse(
@@ -98,14 +106,18 @@ def parse(
     tool_names: Mapping[str, str],
     ignored: Collection[str],
     new_conversations: dict[str, str],
+    sent_calls: Sequence[tuple[str, str]] = (),
 ) -> ParsedRequest:
     """Remove the parts from `body`, and its conversation from `new_conversations`.
 
-    `tool_names` has the calls that the server remembers.
+    `tool_names` has the calls that the server remembers. If `body` is normalized, `sent_calls` is
+    the field `calls` of the original.
     """
     body.pop(ROUTING_FIELD, None)
     items = _list_dicts(body.get("messages") or body.get("input"))
-    outputs, latest_outputs = _remove_outputs(items, tool_names)
+    call_ids, outputs, latest_outputs = _remove_outputs(items, tool_names)
+    names = _find_sent_names(call_ids, sent_calls) or [each.name for each in outputs]
+    outputs = [each._replace(name=name) for each, name in zip(outputs, names, strict=True)]
     values: dict[str, list[object]] = defaultdict(list)
     for output in outputs:
         values[output.describe()].append(output.value)
@@ -127,9 +139,12 @@ def parse(
     )
     previous_id = str(body.get("previous_response_id") or "")
     return ParsedRequest(
+        url=url,
+        body=body,
         outline=_digest_json([url, body]),
         parts={digest(description): _digest_json(each) for description, each in values.items()},
         compared={digest(description): description for description in compared},
+        calls=list(zip(call_ids, names, strict=True)),
         latest_outputs=latest_outputs,
         question=question,
         subject=_digest_json(["".join(instructions), question, len(outputs)]),
@@ -141,6 +156,39 @@ def parse(
         topic=topic,
         repeated_topics=repeated_topics,
     )
+
+
+def parse_opaque(url: str, body: object, *, sent_body: object) -> ParsedRequest:
+    """Describe a request of an unknown format. It has no parts, and all of it is its question."""
+    outline = _digest_json([url, body])
+    fields = dict(body) if isinstance(body, dict) else {"content": body}
+    model = fields.pop("model", None)
+    return ParsedRequest(
+        url=url,
+        body=body,
+        outline=outline,
+        parts={},
+        compared={},
+        calls=[],
+        latest_outputs=[],
+        question=json.dumps(sent_body),
+        subject=_digest_json(fields),
+        model=f"{url} {model}",
+        is_stream=False,
+        history=outline,
+        find_opening=lambda: outline,
+        continues="",
+        topic="",
+        repeated_topics={},
+    )
+
+
+def _find_sent_names(call_ids: list[str], sent_calls: Sequence[tuple[str, str]]) -> list[str]:
+    """Find each output's tool by its ID or, if `normalize` has removed that, by its position."""
+    names = dict(sent_calls)
+    if len(names) == len(sent_calls) and all(each in names for each in call_ids):
+        return [names[each] for each in call_ids]
+    return [name for _, name in sent_calls] if len(sent_calls) == len(call_ids) else []
 
 
 def _digest_json(value: object) -> str:
@@ -206,8 +254,9 @@ def _list_dicts(value: object) -> list[dict[str, Any]]:
 
 def _remove_outputs(
     items: list[dict[str, Any]], tool_names: Mapping[str, str]
-) -> tuple[list[Output], list[Output]]:
-    """Return all outputs, and those that follow the model's last call."""
+) -> tuple[list[str], list[Output], list[Output]]:
+    """Return the IDs of all outputs, those outputs, and the ones after the model's last call."""
+    call_ids: list[str] = []
     calls: dict[str, Output] = {}
     outputs: list[Output] = []
     earlier_count = 0
@@ -231,7 +280,8 @@ def _remove_outputs(
             output = calls.get(str(call_id)) or Output(name, None, [])
             value = [each.pop(field, None) for field in fields]
             outputs.append(Output(str(output.name), output.arguments, value))
-    return outputs, outputs[earlier_count:]
+            call_ids.append(str(call_id))
+    return call_ids, outputs, outputs[earlier_count:]
 
 
 def _list_instructions(
@@ -246,7 +296,7 @@ def _list_instructions(
 def _remove_times(content: object, times: list[object]) -> object:
     if isinstance(content, str):
         times += TIME.findall(content)
-        return TIME.split(content)
+        return tuple(TIME.split(content))  # `check_replay` would name the items of a list
     for block in _list_dicts(content):
         if "text" in block:
             block["text"] = _remove_times(block["text"], times)

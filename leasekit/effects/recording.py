@@ -80,6 +80,14 @@ class Slot(NamedTuple):
         return [key for key, value in parts.items() if self.parts.get(key) != value]
 
 
+class ComparedRequest(NamedTuple):
+    """What the digests of a request stand for. It is never stored."""
+
+    url: str
+    body: object  # without its parts
+    parts: Digests  # by their descriptions
+
+
 @dataclass
 class _TaskRun:
     """What one run of a LangGraph task, or the code outside any, has used."""
@@ -99,6 +107,7 @@ class Recording:
         starts: The order of the tools and effects among them.
         tool_names: By the ID of each call in a reply, if the server can keep the history.
         excused: The keys of the parts that differ because a replayed exception has another text.
+        observed: Collects the requests by step, if `check_replay` has set it.
     """
 
     def __init__(self, epoch: int) -> None:
@@ -107,6 +116,7 @@ class Recording:
         self.starts = Starts({})
         self.tool_names: dict[str, str] = {}
         self.excused: set[str] = set()
+        self.observed: dict[str, ComparedRequest] | None = None
         self._epoch = epoch
         self._start_ticks: dict[Sequence[Sequence[str]], int] = {}  # by the IDs of each task
         self._last_order: tuple[int, int] | None = None  # of the earlier steps

@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator
 from typing import Final
 
+from leasekit.redaction import has_known_secrets, redact_known_secrets
 from leasekit.text import storable_text
 
 MAX_CAUSES: Final = 3  # in one line: the nearest ones, and the original one
@@ -44,6 +45,12 @@ def walk_exceptions(
             yield each
             caught = each.__context__ if includes_caught else None
             pending += each.__cause__, caught, *list_members(each)
+
+
+def quotes_known_secret(error: BaseException) -> bool:
+    """Return whether an exception or a cause has a secret from `add_known_secrets`."""
+    messages = map(_format_message, walk_exceptions(error))
+    return has_known_secrets() and any(redact_known_secrets(each) != each for each in messages)
 
 
 def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:

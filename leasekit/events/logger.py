@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
+from leasekit.events.exceptions import format_traceback, quotes_known_secret
 from leasekit.events.model import WARNING_KINDS, NewEvent
 from leasekit.text import escape_unprintable
 
@@ -42,7 +43,10 @@ def log_event(event: NewEvent, warning: str = "", error: BaseException | None = 
     }
     summary = f"{event.name!r}, epoch {event.epoch}: {event.kind}"
     message = warning or (f"{summary} ({detail})" if detail else summary)
-    logger.log(level, "%s", escape_unprintable(message), exc_info=error, extra=fields)
+    message = escape_unprintable(message)
+    if error is not None and quotes_known_secret(error):  # which a handler would print
+        message, error = f"{message}\n{format_traceback(error)}".rstrip(), None
+    logger.log(level, "%s", message, exc_info=error, extra=fields)
 
 
 @contextmanager

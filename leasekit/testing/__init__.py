@@ -117,7 +117,8 @@ def check_replay(
         payload: The job's input.
 
     Raises:
-        Violation: The retry failed, or recorded a new call or a model's new reply.
+        Violation: The retry failed, or recorded a new call or a model's new reply. The message
+            names the JSON paths in which the first changed request differs, without their values.
         Exception: Why the first attempt failed, as in `run_job`.
     """
     __tracebackhide__ = True  # for pytest

@@ -6,12 +6,14 @@ from collections.abc import Callable
 from inspect import iscoroutinefunction
 from typing import Any, Final
 
+from leasekit.effects.recording import ComparedRequest
 from leasekit.effects.steps import steps_of
 from leasekit.events.exceptions import describe_exception
 from leasekit.holds.held import Held, gate_of
 from leasekit.queue.details import Details
 from leasekit.queue.status import status
 from leasekit.testing.exploration import Violation
+from leasekit.testing.request_differences import describe_difference
 from leasekit.testing.single_attempt import attempt_settings, run_attempt
 
 MAX_WAIT_SECONDS: Final = 1.0  # of `require_replay`
@@ -20,8 +22,10 @@ REMEDY: Final = (
     "Remedy: use repeat=True to record whatever decides a step or a prompt, such as a time or a "
     "generated ID."
 )
+REQUEST_REMEDY: Final = "If that cannot affect the reply, remove it with the client's normalize."
 
 Handler = Callable[[Held], Any]
+Requests = dict[str, ComparedRequest]  # by step
 
 
 class _SuccessDiscarded(Exception):
@@ -31,28 +35,34 @@ class _SuccessDiscarded(Exception):
 def check_retry(first: Handler, then: Handler, name: str, db: str) -> None:
     """Implement `check_replay` for a job that has had no attempt."""
     __tracebackhide__ = True  # for pytest
-    error = _attempt(first, name, db, ending=_SuccessDiscarded())
+    first_requests: Requests = {}
+    error = _attempt(first, name, db, first_requests, ending=_SuccessDiscarded())
     if error and not isinstance(error, _SuccessDiscarded):
         raise error
     before = _read_steps(name, db)
-    if error := _attempt(then, name, db, ending=None):
-        raise Violation(f"The retry failed with {describe_exception(error)}") from error
+    retry_requests: Requests = {}
+    error = _attempt(then, name, db, retry_requests, ending=None)
+    difference = describe_difference(first_requests, retry_requests)
+    hint = f"\n\n{difference}\n{REQUEST_REMEDY}" if difference else ""
+    if error:
+        raise Violation(f"The retry failed with {describe_exception(error)}{hint}") from error
     new = [
         step
         for step, recorded_call in _read_steps(name, db).items()
         if step not in before or recorded_call != before[step]
     ]
     if new:
-        raise Violation(_describe_new_steps(new))
+        raise Violation(_describe_new_steps(new) + hint)
 
 
 def _attempt(
-    handler: Handler, name: str, db: str, *, ending: Exception | None
+    handler: Handler, name: str, db: str, requests: Requests, *, ending: Exception | None
 ) -> BaseException | None:
-    """Return why an attempt has failed. `ending` takes the place of its success."""
+    """Fill `requests`, and return why the attempt has failed. `ending` replaces its success."""
 
     def begin(held: Held) -> Any:
-        steps_of(gate_of(held)).max_wait_seconds = MAX_WAIT_SECONDS
+        steps = steps_of(gate_of(held))
+        steps.max_wait_seconds, steps.recording.observed = MAX_WAIT_SECONDS, requests
         return handler(held)
 
     def end(held: Held, value: object) -> object:

@@ -1,0 +1,99 @@
+"""Decide whether a response is a reply to record, a failure, or in an unknown format."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from leasekit.agents import replies, requests
+from leasekit.agents.credentials import hide_credentials
+from leasekit.agents.model_call import ModelCall
+from leasekit.agents.replies import EventStream
+from leasekit.agents.stored_replies import CHUNK_BYTES, Reply
+from leasekit.events.logger import warn_once
+from leasekit.text import storable_text
+
+# How a request can fail, besides with a status, an exception of the HTTP library or CANCELLED.
+STREAM_ERROR: Final = "stream"
+CUT_SHORT: Final = "the model's stream has ended before its reply was complete"
+UNKNOWN_FORMAT_WARNING: Final = (
+    "a call of %s is not recorded, because the client does not know its format; if it is a model's "
+    "successful call, list the end of that path in the client's option record"
+)
+
+
+class Outcome:
+    """Tells a `ModelCall` how its request has ended. `http` is `httpx2` or `httpx`."""
+
+    def __init__(self, http: Any, request: Any, call: ModelCall) -> None:
+        self._http, self._request, self._call, self._selected = http, request, call, call.selected
+        self._needs_choices = call.selected.path.endswith(requests.CHAT_PATH)
+
+    def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
+        """Note a failure, and free the step: a retry can begin before the response is closed."""
+        hide_credentials(self._request)
+        self._call.note_failure(kind, message, is_replay=is_replay)
+        self._call.release()
+
+    def note_too_large(self) -> None:
+        """Warn now, because the stream may never end."""
+        self._call.warn_of_size()
+
+    async def end_stream(self, reply: Reply | None, events: EventStream | None) -> None:
+        """End a stream with a successful status. `reply` is None if it was too large to keep."""
+        if events:
+            await self._end_events(reply, events)
+        elif reply and not self._selected.is_opaque:
+            await self.end_document(reply, reply.read_start(replies.MAX_PARSED_BYTES))
+        else:
+            await self._call.record(reply, {}, has_known_format=False)
+
+    async def _end_events(self, reply: Reply | None, events: EventStream) -> None:
+        is_unknown = events.has_unknown_format()
+        lacks_choices = self._needs_choices and not events.has_result
+        is_success = events.is_complete and not lacks_choices
+        if events.failed_event:
+            self.note_failure(STREAM_ERROR, events.failed_event.decode(errors="replace"))
+        elif is_success or (is_unknown and self._selected.is_listed):
+            await self._call.record(reply, events.tool_names, has_known_format=not is_unknown)
+        elif not (events.is_complete or is_unknown):  # an SDK would take it for the whole reply
+            raise self._http.RemoteProtocolError(CUT_SHORT, request=self._request)
+        else:  # a gateway's own error can look like this, and would fail every replay
+            if is_unknown:
+                self.warn_of_format()
+            if lacks_choices and reply:
+                text = reply.read_start(CHUNK_BYTES).decode(errors="replace")
+                self.note_failure(STREAM_ERROR, text)
+            self._call.release()
+
+    async def end_document(self, reply: Reply, content: bytes) -> None:
+        """End a reply with a successful status and without server-sent events."""
+        if self._selected.is_opaque:
+            await self._call.record(reply, {}, has_known_format=False)
+            return
+        document = replies.load_object(content)
+        has_failed = replies.is_failure(document)
+        lacks_choices = self._needs_choices and not replies.has_choice(document)
+        if document and not has_failed and not lacks_choices:
+            await self._call.record(reply, replies.list_tool_names(document), has_known_format=True)
+            return
+        is_json_stream = self._call.request.is_stream and bool(content)  # such as JSON Lines
+        if (
+            (document or is_json_stream)
+            and not has_failed
+            and not replies.has_chat_format(document)
+        ):
+            if self._selected.is_listed:
+                await self._call.record(reply, {}, has_known_format=False)
+                return
+            self.warn_of_format()
+        text = content.decode(errors="replace")
+        if replies.is_aborted(document) and storable_text(text) != text:
+            text = json.dumps(replies.without_text(document))  # so that it replays as valid JSON
+        self.note_failure(str(reply.status), text)
+
+    def warn_of_format(self) -> None:
+        """Log that an unknown format is not recorded. Such a reply can also be an error."""
+        if not self._selected.is_listed:
+            hide_credentials(self._request)
+            warn_once(UNKNOWN_FORMAT_WARNING, self._selected.path)
