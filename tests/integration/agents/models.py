@@ -20,6 +20,11 @@ from tests.support.holds import HoldTestCase
 URL = "http://model.invalid/v1"
 
 
+def event_stream(chunks, **headers):
+    headers = {"content-type": "text/event-stream", **headers}
+    return httpx2.Response(200, headers=headers, content=iter(chunks))
+
+
 class ModelTestCase(HoldTestCase):
     """`answer` returns the text and the calls of a reply, or a whole response."""
 
@@ -69,6 +74,9 @@ class ModelTestCase(HoldTestCase):
 
     def job(self, name="job"):
         return status(name).jobs[0]
+
+    def count_replies(self, name="job"):
+        return sum(each.reply for each in self.job(name).details.steps)
 
     def expire_leases(self):
         with closing(locate().session(5)) as session, session.transaction() as transaction:

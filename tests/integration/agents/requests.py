@@ -39,6 +39,11 @@ class RecordingTestCase(ModelTestCase):
         client = self.client(ignore_outputs=ignored)
         return client.post(f"{URL}/{path}", json={"model": "fake", **body}).json()["id"]
 
+    def stream(self, path="chat/completions", **options):
+        body = {"model": "fake", "stream": True}
+        with self.client(**options).stream("POST", f"{URL}/{path}", json=body) as response:
+            yield from response.iter_bytes()
+
     def ask(self, text="question", **fields):
         return self.post(messages=[{"role": "user", "content": text}], **fields)
 

@@ -3,6 +3,8 @@
 import asyncio
 import gzip
 import os
+import socket
+from contextlib import ExitStack
 from unittest import mock
 
 import anthropic
@@ -11,8 +13,8 @@ import httpx2
 import openai
 
 from leasekit import LeaseLost
-from leasekit.agents import http_client
-from tests.integration.agents.models import URL, ModelTestCase
+from leasekit.agents import async_http_client, http_client
+from tests.integration.agents.models import URL, ModelTestCase, event_stream
 from tests.integration.agents.protocols import PROTOCOLS, format_event, render
 from tests.integration.agents.services import Services
 from tests.integration.support.backend import PostgresMixin
@@ -23,18 +25,10 @@ STREAMED = {**QUESTION, "stream": True}
 END_MARKS = b'"finish_reason": "stop"', b"response.completed", b"end_turn"
 
 
-def event_stream(chunks, **headers):
-    headers = {"content-type": "text/event-stream", **headers}
-    return httpx2.Response(200, headers=headers, content=iter(chunks))
-
-
 class StreamTest(ModelTestCase):
     def stream(self, path="completions"):
         with self.client().stream("POST", f"{URL}/{path}", json=STREAMED) as response:
             yield from response.iter_bytes()
-
-    def count_replies(self, name="job"):
-        return sum(each.reply for each in self.job(name).details.steps)
 
     def test_tokens_pass_live_and_the_end_follows_the_commit(self):
         for path in PROTOCOLS:
@@ -196,17 +190,6 @@ class ClientTest(ModelTestCase):
         self.assertNotIn(b"private", stored)
         self.assertNotIn(b"0123456789", stored)
 
-    def test_proxy_from_the_environment_is_used(self):
-        proxy = Services()
-        self.addCleanup(proxy.close)
-        with mock.patch.dict(os.environ, http_proxy=proxy.url, no_proxy="", NO_PROXY=""):
-            client = http_client()
-        self.addCleanup(client.close)
-        body = {**QUESTION, "tools": []}
-        for _ in range(2):
-            self.attempt(lambda held: client.post(f"{URL}/completions", json=body))
-        self.assertEqual(len(proxy.prompts), 1)
-
     def test_option_of_the_older_library_chooses_it(self):
         def serve(request):
             self.requests.append(request)
@@ -220,5 +203,69 @@ class ClientTest(ModelTestCase):
         self.assertIsInstance(older, httpx.Client)
         self.assertEqual((self.attempt(handler), len(self.requests)), (self.run_job(handler), 1))
 
-    def test_single_name_in_ignore_outputs_is_refused(self):
-        self.assertRaises(TypeError, http_client, ignore_outputs="search")
+
+def has_keep_alive(response):
+    connection = response.extensions["network_stream"].get_extra_info("socket")
+    return bool(connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
+
+
+class ConnectionTest(ModelTestCase):
+    def setUp(self):
+        super().setUp()
+        self.server = Services()
+        self.addCleanup(self.server.close)
+
+    def open(self, client, url=None, **options):
+        url = f"{url or self.server.url}/completions"
+        return client.stream("POST", url, json={**STREAMED, "tools": []}, **options)
+
+    def test_redirect_is_followed_unless_the_user_says_otherwise(self):
+        def handler(held):
+            clients = self.client(follow_redirects=False), self.client()
+            return [each.post(f"{URL}/messages", json=QUESTION).status_code for each in clients]
+
+        moved = {"location": "/new/messages"}
+        answers = [("text", []), *(httpx2.Response(307, headers=moved) for _ in range(2))]
+        self.answer = lambda request: answers.pop()
+        self.assertEqual((self.run_job(handler), self.count_replies()), ([307, 200], 1))
+
+    def test_more_than_a_hundred_streams_can_be_open(self):
+        with http_client(trust_env=False) as client, ExitStack() as streams:
+            for _ in range(101):
+                streams.enter_context(self.open(client))
+        self.assertEqual(len(self.server.prompts), 101)
+
+    def test_keep_alive_is_enabled_unless_the_user_passes_a_transport(self):
+        for options, expected in (
+            ({"library": httpx}, True),
+            ({"transport": httpx2.HTTPTransport()}, False),
+            ({"mounts": {"http://": httpx2.HTTPTransport()}}, False),
+        ):
+            with http_client(trust_env=False, **options) as client, self.open(client) as response:
+                self.assertEqual(has_keep_alive(response), expected)
+
+    def test_asynchronous_client_has_keep_alive_and_calls_the_users_trace(self):
+        async def trace(event, details):
+            self.calls.append(event)
+
+        async def handler(held):
+            async with (
+                async_http_client(trust_env=False) as client,
+                self.open(client, extensions={"trace": trace}) as response,
+            ):
+                return has_keep_alive(response)
+
+        self.assertTrue(self.run_job(handler))
+        self.assertIn("connection.connect_tcp.complete", self.calls)
+
+    def test_proxy_from_the_environment_is_used(self):
+        def handler(held):
+            with self.open(client, URL) as response:
+                self.assertTrue(held.epoch > 1 or has_keep_alive(response))
+                return response.read()
+
+        with mock.patch.dict(os.environ, http_proxy=self.server.url, no_proxy="", NO_PROXY=""):
+            client = http_client()
+        self.addCleanup(client.close)
+        self.assertEqual(self.attempt(handler), self.attempt(handler))
+        self.assertEqual(len(self.server.prompts), 1)

@@ -149,8 +149,9 @@ class GuideTest(ProviderTestCase):
         self.assert_replays(lambda: names["ask"](MESSAGES))
 
     def test_ids_that_langchain_generates_are_removed(self):
-        from langchain.agents import create_agent  # too slow for the workers to import
-        from langchain_google_genai import ChatGoogleGenerativeAI
+        """The request has them once a conversation moves from Gemini to another provider."""
+        from langchain_google_genai import ChatGoogleGenerativeAI  # too slow for each worker
+        from langchain_openai import ChatOpenAI
 
         def pay(remedy: str) -> str:
             """Compensate the customer."""
@@ -160,10 +161,12 @@ class GuideTest(ProviderTestCase):
             client = http_client(library=httpx, record=[":generateContent"], normalize=normalize)
             options = {"transport": httpx.MockTransport(client.send)}
             model = ChatGoogleGenerativeAI(model="m", base_url=self.address, client_args=options)
-            agent = create_agent(model, [pay])
-            return agent.invoke({"messages": MESSAGES})["messages"][-1].text
+            call = model.bind_tools([pay]).invoke(MESSAGES)
+            output = {"role": "tool", "content": "paid", "tool_call_id": call.tool_calls[0]["id"]}
+            other = ChatOpenAI(base_url=self.address, api_key="unused", http_client=client)
+            return other.invoke([*MESSAGES, call, output]).text
 
-        self.assertRaisesRegex(Violation, r"Call\.id", check_replay, lambda held: ask(None))
+        self.assertRaisesRegex(Violation, "tool_call_id", check_replay, lambda held: ask(None))
         names = run_guide("Say what may differ", async_http_client=async_http_client)
         self.assert_replays(lambda: ask(names["without_ids"]), request_count=2)
 

@@ -1,0 +1,120 @@
+"""Large replies, and the stored form that 0.22.0 shares."""
+
+import itertools
+import os
+import random
+import subprocess
+import sys
+import tracemalloc
+import zlib
+from functools import partial
+
+import httpx2
+
+from tests.integration.agents.models import URL, event_stream
+from tests.integration.agents.protocols import format_event
+from tests.integration.agents.requests import RecordingTestCase
+from tests.integration.support.backend import PostgresMixin
+from tests.support.core import PROJECT_ROOT
+from tests.support.releases import extract_release
+
+CHAT = "chat/completions"
+
+
+def noise(megabytes):
+    """Yield comments of an event stream, which compression cannot shorten."""
+    generator = random.Random(1)
+    for _ in range(megabytes * 10):
+        yield b":%s\n\n" % generator.randbytes(100_000).translate(None, b"\r\n")
+
+
+def checksum(chunks):
+    value = 0
+    for chunk in chunks:
+        value = zlib.crc32(chunk, value)
+    return value
+
+
+class SizeTest(RecordingTestCase):
+    def assert_passes_within(self, megabytes, chunks, path):
+        self.answer = lambda request: event_stream(chunks())
+        tracemalloc.start()
+        try:
+            received = self.attempt(lambda held: checksum(self.stream(path, record=["/chat"])))
+            _, peak = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        self.assertEqual(received, checksum(chunks()))
+        self.assertLess(peak, megabytes * 10**6)
+
+    def test_oversized_stream_is_passed_on_and_not_kept(self):
+        def chunks():
+            return itertools.chain(
+                [format_event({"choices": [{"finish_reason": "stop"}]})], noise(30)
+            )
+
+        for path in CHAT, "chat":
+            with self.subTest(path), self.assertLogs("leasekit", "WARNING") as logs:
+                self.assert_passes_within(25, chunks, path)
+            self.assertEqual((len(logs.output), self.count_replies()), (1, 0))
+
+    def test_event_without_an_end_is_passed_on_and_not_kept(self):
+        with self.assertLogs("leasekit", "WARNING"):
+            self.assert_passes_within(45, partial(itertools.repeat, b"x" * 10**6, 50), CHAT)
+
+    def test_repetitive_stream_is_recorded_and_replayed_in_chunks(self):
+        for _ in range(2):
+            self.assert_passes_within(15, partial(itertools.repeat, b"x" * 10**5, 300), "chat")
+        self.assertEqual(len(self.requests), 1)
+
+    def test_oversized_stream_can_still_be_cut_short(self):
+        self.answer = lambda request: event_stream(
+            [format_event({"choices": [{"text": "a"}]}), *noise(7)]
+        )
+        with self.assertLogs("leasekit"), self.assertRaises(httpx2.RemoteProtocolError):
+            self.run_job(lambda held: checksum(self.stream()))
+
+    def test_stored_json_can_have_eight_million_characters(self):
+        post = partial(self.client(record=["/chat"]).post, f"{URL}/chat", json={})
+        for size, count in (6_000_000, 0), (5_990_000, 1):
+            body = random.Random(1).randbytes(size)
+            self.answer = lambda request, body=body: httpx2.Response(200, content=body)
+            with self.assertLogs("leasekit"):
+                self.assertTrue(self.attempt(lambda held: post().content) == body)
+            self.assertEqual(self.count_replies(), count)
+
+
+# It prints a checksum of the reply to a request with a time and a tool's output.
+ATTEMPT = """
+import base64, contextlib, os, sys, zlib, httpx2
+from leasekit import hold
+from leasekit.agents import http_client
+def serve(request):
+    text = base64.b64encode(os.urandom(int(sys.argv[2]))).decode()
+    return httpx2.Response(201, json={"choices": [{"text": text}]})
+messages = [
+    {"role": "system", "content": "It is 2027-01-02 in Zürich."},
+    {"tool_calls": [{"id": "1", "type": "function", "function": {"name": "search"}}]},
+    {"role": "tool", "tool_call_id": "1", "content": "found"},
+]
+with contextlib.suppress(OSError), hold(sys.argv[1], once=True):
+    client = http_client(transport=httpx2.MockTransport(serve))
+    reply = client.post("http://model.invalid/chat/completions", json={"messages": messages})
+    print(zlib.crc32(reply.content))
+    raise OSError"""
+
+
+class ReleaseTest(RecordingTestCase):
+    def test_this_version_and_0_22_replay_each_others_recordings(self):
+        def attempt(tree, name, size):
+            command = [sys.executable, "-c", ATTEMPT, name, str(size)]
+            environment = {**os.environ, "PYTHONPATH": str(tree)}
+            return int(subprocess.check_output(command, cwd=tree, env=environment, timeout=60))
+
+        release = extract_release("0.22.0")
+        self.assertEqual(attempt(release, "old", 100), attempt(PROJECT_ROOT, "old", 1))
+        self.assertEqual(attempt(PROJECT_ROOT, "new", 5_700_000), attempt(release, "new", 1))
+
+
+class PostgresReleaseTest(PostgresMixin, ReleaseTest):
+    pass
