@@ -105,7 +105,7 @@ def redact_message(text: str) -> str:
 # ---- Secrets that this process has seen, which a message can quote in any words
 
 MAX_KNOWN_SECRETS: Final = 4096
-_CREDENTIAL_NAME: Final = rf"{_QUERY_NAME}|.*(?<!idempotency)[_-](?:key|auth|jwt)"
+_CREDENTIAL_NAME: Final = rf"{_QUERY_NAME}|.*[_-](?:auth|jwt|(?:auth|functions|virtual)[_-]key)"
 # When each was last added. It has no lock, which a fork or a signal handler could find taken.
 _known_secrets: Final[dict[str, int]] = {}
 _ticks: Final = itertools.count()

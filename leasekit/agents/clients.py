@@ -10,7 +10,7 @@ import importlib
 import importlib.util
 import sys
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache, partial
 from types import ModuleType
 from typing import Any, Final
@@ -81,7 +81,7 @@ class _Recorder:
     async def _send_and_record(
         self, request: Any, send: Any, *, is_stream: bool, is_async: bool
     ) -> Any:
-        send = partial(self._send_to_server, request, send, is_async=is_async)
+        send = partial(self._send_to_server, request, send)
         path = request.url.path.rstrip("/")
         gate = find_gate() if request.method == "POST" else None
         if gate and self._matching.may_record(path):
@@ -103,20 +103,25 @@ class _Recorder:
             return response
         return await send(stream=is_stream)
 
-    async def _send_to_server(
-        self, request: Any, send: Any, *, stream: bool, is_async: bool
-    ) -> Any:
+    async def _send_to_server(self, request: Any, send: Any, *, stream: bool) -> Any:
         """Send any request. The error of one that is not recorded can fail a job too."""
-        keeping_alive = connections.keeping_alive(request, is_async=is_async)
         try:
-            with nullcontext() if self._has_own_transport else keeping_alive:
-                response = await send(stream=stream)
+            response = await send(stream=stream)
         except Exception:
             hide_credentials(request)
             raise
         if not response.is_success:
             hide_credentials(response.request)  # `auth` can have replaced the request
         return response
+
+    def _keeping_alive(self, request: Any, *, is_async: bool) -> AbstractContextManager[None]:
+        """For the libraries' private `_send_single_request`, which runs between the user's hooks.
+
+        If a release renames that method, only TCP keep-alive is lost.
+        """
+        if self._has_own_transport:
+            return nullcontext()
+        return connections.keeping_alive(request, is_async=is_async)
 
 
 class _Client(_Recorder):
@@ -130,12 +135,22 @@ class _Client(_Recorder):
             self._send_and_record(request, send, is_stream=stream, is_async=False)
         )
 
+    def _send_single_request(self, request: Any, *args: Any, **kwargs: Any) -> Any:
+        client: Any = super()
+        with self._keeping_alive(request, is_async=False):
+            return client._send_single_request(request, *args, **kwargs)
+
 
 class _AsyncClient(_Recorder):
     async def send(self, request: Any, *, stream: bool = False, **options: Any) -> Any:
         client: Any = super()
         send = partial(client.send, request, **options)
         return await self._send_and_record(request, send, is_stream=stream, is_async=True)
+
+    async def _send_single_request(self, request: Any, *args: Any, **kwargs: Any) -> Any:
+        client: Any = super()
+        with self._keeping_alive(request, is_async=True):
+            return await client._send_single_request(request, *args, **kwargs)
 
 
 class _Stream:

@@ -39,7 +39,8 @@ def has_own_transport(options: Mapping[str, Any]) -> bool:
 @contextmanager
 def keeping_alive(request: Any, *, is_async: bool) -> Iterator[None]:
     """Enable TCP keep-alive on the connections that a request opens inside the block."""
-    users_trace = request.extensions.get("trace")
+    extensions = request.extensions
+    users_trace = extensions.get("trace")
 
     def trace(event: str, details: dict[str, Any]) -> Any:
         if event.endswith(".connect_tcp.complete"):
@@ -50,15 +51,11 @@ def keeping_alive(request: Any, *, is_async: bool) -> Iterator[None]:
         if (pending := trace(event, details)) is not None:
             await pending
 
-    own_trace = trace_async if is_async else trace
-    request.extensions = {**request.extensions, "trace": own_trace}
+    request.extensions = {**extensions, "trace": trace_async if is_async else trace}
     try:
         yield
     finally:
-        if request.extensions.get("trace") is own_trace:  # unless a hook has replaced it
-            del request.extensions["trace"]
-            if users_trace is not None:
-                request.extensions["trace"] = users_trace
+        request.extensions = extensions
 
 
 def _enable_keep_alive(connection: socket.socket | None) -> None:

@@ -13,7 +13,7 @@ from leasekit.agents.model_call import ModelCall
 from leasekit.agents.outcome import STREAM_ERROR, Outcome
 from leasekit.agents.relay import Relay
 from leasekit.agents.replies import EventStream
-from leasekit.agents.stored_replies import Reply, ReplyBuffer
+from leasekit.agents.stored_replies import Reply, ReplyBuffer, unpack
 from leasekit.effects.binding import Refusal
 
 _Result = TypeVar("_Result")
@@ -50,14 +50,13 @@ class Exchange:
         is_retry = self._request.headers.get("x-stainless-retry-count", "0") != "0"  # of either SDK
         try:
             recorded = await call.begin(is_retry=is_retry)
-            may_be_endless = is_stream and (self._selected.is_opaque or call.request.is_stream)
             if isinstance(recorded, Reply):
-                response = self._replay(recorded, in_chunks=may_be_endless)
+                response = self._replay(recorded, is_stream=is_stream)
             elif recorded:
                 response = await self._replay_failure(recorded)
             else:
                 self._response = await self._watch(send())
-                response = await self._receive(in_chunks=may_be_endless)
+                response = await self._receive(is_stream=is_stream)
             if not is_stream:
                 await self._read_whole(response)
         except BaseException:
@@ -84,18 +83,24 @@ class Exchange:
         else:
             self._response.close()
 
+    def _may_be_endless(self, content_type: str) -> bool:
+        is_document = content_type.partition(";")[0] == "application/json"
+        return self._selected.is_opaque or (self._call.request.is_stream and not is_document)
+
     # ---- A recorded response
 
-    def _replay(self, reply: Reply, *, in_chunks: bool) -> Any:
+    def _replay(self, reply: Reply, *, is_stream: bool) -> Any:
         status, content_type = reply.status, reply.content_type
-        if not in_chunks:
+        if not (is_stream and self._may_be_endless(content_type)):
             return self._new_response(status, content_type, content=b"".join(reply.iter_body()))
         self._replayed = reply.iter_body()
         return self._new_response(status, content_type, stream=self._new_stream(self))
 
     async def _replay_failure(self, failure: Refusal) -> Any:
         kind, message = failure.type_name, failure.message
-        self._outcome.note_failure(kind, message, is_replay=True)
+        self._outcome.note_failure(kind, message, state=failure.state, is_replay=True)
+        if failure.state:
+            return self._replay(unpack(failure.state[0]), is_stream=False)
         if kind == STREAM_ERROR:
             return self._new_response(200, "text/event-stream", content=f"{message}\n\n".encode())
         if kind.isdecimal():
@@ -113,7 +118,7 @@ class Exchange:
 
     # ---- The server's response
 
-    async def _receive(self, *, in_chunks: bool) -> Any:
+    async def _receive(self, *, is_stream: bool) -> Any:
         response, is_opaque = self._response, self._selected.is_opaque
         if not response.is_success:
             await self._watch(self._read_whole(response))
@@ -126,7 +131,7 @@ class Exchange:
             events = EventStream(holds_unknown_format=self._selected.is_listed)
             self._relay = Relay(response, buffer, events, self._outcome, is_async=self._is_async)
             return self._new_relayed_response()
-        if in_chunks:
+        if is_stream and self._may_be_endless(content_type):
             self._relay = Relay(response, buffer, None, self._outcome, is_async=self._is_async)
             await self._watch(self._relay.read_ahead())
             return self._new_relayed_response()

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any, Final
 
 from leasekit.agents import replies, requests
 from leasekit.agents.credentials import hide_credentials
 from leasekit.agents.model_call import ModelCall
 from leasekit.agents.replies import EventStream
-from leasekit.agents.stored_replies import CHUNK_BYTES, Reply
+from leasekit.agents.stored_replies import Reply, ReplyBuffer
 from leasekit.events.logger import warn_once
-from leasekit.text import storable_text
+from leasekit.redaction import redact_known_secrets
 
 # How a request can fail, besides with a status, an exception of the HTTP library or CANCELLED.
 STREAM_ERROR: Final = "stream"
@@ -29,10 +28,12 @@ class Outcome:
         self._http, self._request, self._call, self._selected = http, request, call, call.selected
         self._needs_choices = call.selected.path.endswith(requests.CHAT_PATH)
 
-    def note_failure(self, kind: str, message: str, *, is_replay: bool = False) -> None:
+    def note_failure(
+        self, kind: str, message: str, *, state: Any = None, is_replay: bool = False
+    ) -> None:
         """Note a failure, and free the step: a retry can begin before the response is closed."""
         hide_credentials(self._request)
-        self._call.note_failure(kind, message, is_replay=is_replay)
+        self._call.note_failure(kind, message, state=state, is_replay=is_replay)
         self._call.release()
 
     def note_too_large(self) -> None:
@@ -50,20 +51,18 @@ class Outcome:
 
     async def _end_events(self, reply: Reply | None, events: EventStream) -> None:
         is_unknown = events.has_unknown_format()
-        lacks_choices = self._needs_choices and not events.has_result
-        is_success = events.is_complete and not lacks_choices
         if events.failed_event:
             self.note_failure(STREAM_ERROR, events.failed_event.decode(errors="replace"))
-        elif is_success or (is_unknown and self._selected.is_listed):
-            await self._call.record(reply, events.tool_names, has_known_format=not is_unknown)
         elif not (events.is_complete or is_unknown):  # an SDK would take it for the whole reply
             raise self._http.RemoteProtocolError(CUT_SHORT, request=self._request)
+        elif is_unknown and self._selected.is_listed:
+            await self._call.record(reply, {}, has_known_format=False)
+        elif events.is_aborted or (self._needs_choices and not events.has_result):
+            self._note_incomplete(STREAM_ERROR, reply, is_unknown=is_unknown)
+        elif events.is_complete:
+            await self._call.record(reply, events.tool_names, has_known_format=not is_unknown)
         else:  # a gateway's own error can look like this, and would fail every replay
-            if is_unknown:
-                self.warn_of_format()
-            if lacks_choices and reply:
-                text = reply.read_start(CHUNK_BYTES).decode(errors="replace")
-                self.note_failure(STREAM_ERROR, text)
+            self.warn_of_format()
             self._call.release()
 
     async def end_document(self, reply: Reply, content: bytes) -> None:
@@ -72,25 +71,34 @@ class Outcome:
             await self._call.record(reply, {}, has_known_format=False)
             return
         document = replies.load_object(content)
-        has_failed = replies.is_failure(document)
-        lacks_choices = self._needs_choices and not replies.has_choice(document)
-        if document and not has_failed and not lacks_choices:
+        is_json_lines = not document and bool(content) and self._call.request.is_stream
+        lacks_result = is_json_lines or (self._needs_choices and not replies.has_choice(document))
+        is_unknown = lacks_result and not replies.has_chat_format(document)
+        if replies.is_failure(document) or not (document or is_json_lines):
+            self.note_failure(str(reply.status), content.decode(errors="replace"))
+        elif is_unknown and self._selected.is_listed:
+            await self._call.record(reply, {}, has_known_format=False)
+        elif lacks_result or replies.is_aborted(document):
+            self._note_incomplete(str(reply.status), reply, is_unknown=is_unknown)
+        else:
             await self._call.record(reply, replies.list_tool_names(document), has_known_format=True)
-            return
-        is_json_stream = self._call.request.is_stream and bool(content)  # such as JSON Lines
-        if (
-            (document or is_json_stream)
-            and not has_failed
-            and not replies.has_chat_format(document)
-        ):
-            if self._selected.is_listed:
-                await self._call.record(reply, {}, has_known_format=False)
-                return
+
+    def _note_incomplete(self, kind: str, reply: Reply | None, *, is_unknown: bool) -> None:
+        """Note a failure with its whole body, which an SDK returns and a fallback can quote."""
+        if is_unknown:
             self.warn_of_format()
-        text = content.decode(errors="replace")
-        if replies.is_aborted(document) and storable_text(text) != text:
-            text = json.dumps(replies.without_text(document))  # so that it replays as valid JSON
-        self.note_failure(str(reply.status), text)
+        if reply:
+            hide_credentials(self._request)
+            body = reply.read_start(replies.MAX_PARSED_BYTES)
+            text = redact_known_secrets(body.decode(errors="replace"))
+            redacted = ReplyBuffer(reply.content_type, reply.status)
+            redacted.add(text.encode())
+            packed = redacted.finish().pack(keeps_status=True)
+            if packed and len(body) < replies.MAX_PARSED_BYTES:
+                self.note_failure(kind, text, state=[packed])
+                return
+        self.note_too_large()
+        self._call.release()
 
     def warn_of_format(self) -> None:
         """Log that an unknown format is not recorded. Such a reply can also be an error."""

@@ -13,14 +13,14 @@ from leasekit.agents.stored_replies import Reply
 
 MAX_PARSED_BYTES: Final = 32_000_000  # of one event in a stream
 # The finish reasons of a generation that the server has interrupted.
-ABORT_REASONS: Final = "error", "abort", "insufficient_system_resource", "network_error"
-IDLE_EVENTS: Final = "ping", "keepalive"  # which any format can have
+ABORT_REASONS: Final = "abort", "insufficient_system_resource", "network_error"
+IDLE_EVENTS: Final = "ping", "keepalive", "heartbeat"  # which any format can have
 KNOWN_EVENT: Final = re.compile(r"(?:message|content_block)_(?:start|delta|stop)|response\..+")
 FINAL_EVENTS: Final = "message_stop", "response.completed", "response.incomplete"
 FAILED_EVENTS: Final = "error", "response.failed", "response.error"
 EVENT_END: Final = re.compile(rb"\r?\n\r?\n|\r\r")
 FIRST_ID: Final = re.compile(rb'"id"\s*:\s*"([^"]+)"')
-# Only an event that matches can end a stream or name a tool, so the others need no parsing.
+# Only an event that matches can end a stream or name a tool. The others only show its format.
 MAY_END: Final = re.compile(
     rb'\[DONE\]|finish_reason"\s*:\s*"|error|message_(?:delta|stop)|tool_use'
     rb"|response\.(?:completed|incomplete|failed)"
@@ -57,7 +57,7 @@ def load_object(text: bytes) -> dict[str, Any]:
 def is_failure(reply: dict[str, Any]) -> bool:
     """Return whether a reply or an event reports an error. Gateways do that with status 200."""
     has_failed = reply.get("status") in ("failed", "cancelled") or reply.get("error")
-    return bool(has_failed) or is_aborted(reply)
+    return bool(has_failed or "error" in _list_finish_reasons(reply))
 
 
 def has_choice(reply: dict[str, Any]) -> bool:
@@ -73,17 +73,6 @@ def has_chat_format(reply: dict[str, Any]) -> bool:
 def is_aborted(reply: dict[str, Any]) -> bool:
     """Return whether the server has interrupted the generation of a reply or an event."""
     return any(each in ABORT_REASONS for each in _list_finish_reasons(reply))
-
-
-def without_text(reply: dict[str, Any]) -> dict[str, Any]:
-    """Return an aborted reply with empty choices, which keep their finish reasons."""
-    message = {"role": "assistant", "content": ""}
-    choices = [
-        {"index": index, "finish_reason": reason, "message": message, "text": ""}
-        for index, reason in enumerate(_list_finish_reasons(reply))
-    ]
-    kept = "id", "object", "created", "model", "usage", "error"
-    return {**{key: reply[key] for key in kept if key in reply}, "choices": choices}
 
 
 def _list_finish_reasons(reply: dict[str, Any]) -> list[object]:
@@ -110,13 +99,14 @@ class EventStream:
 
     Attributes:
         is_complete: Whether the stream has had a known end.
+        is_aborted: Whether the server has interrupted a choice.
         has_result: Whether it has had a choice, or the final event of a format without choices.
         failed_event: The first event that has reported an error, if one has.
         tool_names: As `list_tool_names` returns them.
     """
 
     def __init__(self, *, holds_unknown_format: bool) -> None:
-        self.is_complete = self.has_result = False
+        self.is_complete = self.is_aborted = self.has_result = False
         self.failed_event = b""
         self.tool_names: dict[str, str] = {}
         self._holds_unknown_format = holds_unknown_format  # in which any event can be the last
@@ -154,30 +144,34 @@ class EventStream:
         return len(self._unparsed) > MAX_PARSED_BYTES
 
     def _read_event(self, event: bytes, *, is_terminated: bool) -> None:
-        is_known = self.has_result or (self._has_known_type and b'"choices"' not in event)
-        if is_known and not MAY_END.search(event):
+        may_end = MAY_END.search(event)
+        if not may_end and (
+            self.has_result or (self._has_known_type and b'"choices"' not in event)
+        ):
             return
         fields = [line.partition(b":")[::2] for line in event.splitlines()]
         text = b"\n".join(value for name, value in fields if name == b"data").strip()
         data = load_object(text)
         kind = dict(fields).get(b"event", b"").strip().decode(errors="replace")
         kind = str(data.get("type") or kind)
+        if kind not in IDLE_EVENTS:
+            self._has_data |= bool(data) or (is_terminated and text not in (b"", b"{}", b"[DONE]"))
+        self._has_choices_field |= has_chat_format(data)
+        self._has_known_type |= bool(KNOWN_EVENT.fullmatch(kind))
+        self.has_result |= has_choice(data)
+        self._is_ending |= self._holds_unknown_format and self.has_unknown_format()
+        if may_end:
+            self.is_complete |= text == b"[DONE]"
+            self._read_possible_end(event, kind, data)
+
+    def _read_possible_end(self, event: bytes, kind: str, data: dict[str, Any]) -> None:
         response = data["response"] if isinstance(data.get("response"), dict) else {}
         # The error of a server's own tool, such as a search, is part of a successful reply.
         if kind in FAILED_EVENTS or (is_failure(data) and "." not in kind):
             self.failed_event = self.failed_event or event
+        self.is_aborted |= is_aborted(data)
         self.tool_names.update(list_tool_names(response or data))
         self._has_finish_reason |= bool(_list_finish_reasons(data))
-        if kind not in IDLE_EVENTS:
-            self._has_data |= bool(data) or (is_terminated and text not in (b"", b"[DONE]"))
-        self._has_choices_field |= has_chat_format(data)
-        self._has_known_type |= bool(KNOWN_EVENT.fullmatch(kind))
-        is_final = kind in FINAL_EVENTS and bool(data)
-        self.has_result |= is_final or has_choice(data)
-        self.is_complete |= is_final or text == b"[DONE]"
-        self._is_ending |= (
-            self.has_ended()
-            or self._has_finish_reason
-            or kind == "message_delta"
-            or (self._holds_unknown_format and self.has_unknown_format())
-        )
+        if kind in FINAL_EVENTS and data:
+            self.is_complete = self.has_result = True
+        self._is_ending |= self.has_ended() or self._has_finish_reason or kind == "message_delta"

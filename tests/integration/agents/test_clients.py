@@ -258,6 +258,14 @@ class ConnectionTest(ModelTestCase):
         self.assertTrue(self.run_job(handler))
         self.assertIn("connection.connect_tcp.complete", self.calls)
 
+    def test_hooks_see_only_the_requests_own_extensions(self):
+        def note(request):
+            self.calls += request.extensions
+
+        hooks = {"request": [note], "response": [lambda response: note(response.request)]}
+        with http_client(trust_env=False, event_hooks=hooks) as client, self.open(client):
+            self.assertEqual(self.calls, ["timeout", "timeout"])
+
     def test_proxy_from_the_environment_is_used(self):
         def handler(held):
             with self.open(client, URL) as response:

@@ -72,8 +72,21 @@ class CredentialTest(RecordingTestCase):
         for fail in reject, fail_to_send:
             self.assert_hidden("bearer", fail=fail, path="embeddings")
 
+    def test_reply_without_choices_is_replayed_without_it(self):
+        def handler(held):
+            url, options = f"{URL}/chat/completions", PLACES["bearer"](key)
+            reply = self.client().post(url, json={"model": "first"}, **options)
+            self.pay(self.post())
+            return reply.json()["message"]
+
+        key = new_id()
+        answers = [("text", []), httpx2.Response(200, json={"choices": [], "message": key})]
+        self.answer = lambda request: answers.pop()
+        with self.assertLogs("leasekit", "WARNING"):
+            self.assertEqual([self.attempt(handler), self.attempt(handler)], [key, "***"])
+
     def test_short_key_and_other_headers_stay(self):
-        for name, value in ("api-key", new_id()[:15]), ("idempotency-key", new_id()):
+        for name, value in ("api-key", new_id()[:15]), ("x-routing-key", new_id()):
             for text in self.store_and_log(value, {"headers": {name: value}}):
                 self.assertTrue(value in text)
 

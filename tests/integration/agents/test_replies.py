@@ -53,19 +53,18 @@ class OutcomeTest(RecordingTestCase):
         for reply in {"choices": []}, {"error": "busy"}, chat(reason="abort"):
             self.assert_recorded(reply, False, record=[CHAT])
 
-    def test_long_aborted_reply_leads_to_the_same_fallback(self):
-        def handler(held):
-            for model in "first", "second":
-                reply = self.client().post(f"{URL}/{CHAT}", json={"model": model}).json()
-                if reply["choices"][0]["finish_reason"] != "abort":
-                    self.pay(model)
-                    break
+    def test_status_of_a_servers_own_tool_is_no_failure(self):
+        status = format_event({"choices": [], "status": "failed"})
+        self.assertTrue(self.is_recorded(status + format_event(chat()) + DONE))
 
-        replies = iter([chat("long " * 1000, "abort"), chat(), chat()])
-        self.answer = lambda request: httpx2.Response(200, json=next(replies))
-        with self.assertLogs("leasekit", "WARNING"):
-            check_replay(handler)
-        self.assertEqual(self.calls, ["second"])
+    def test_json_answer_to_a_streamed_request_is_already_read(self):
+        def handler(held):
+            body = {"model": "fake", "stream": True}
+            with self.client().stream("POST", f"{URL}/{CHAT}", json=body) as response:
+                self.assertEqual(response.json(), chat())
+
+        self.answer = lambda request: httpx2.Response(200, json=chat())
+        check_replay(handler)
 
     def test_unknown_format_passes_with_a_warning_or_is_recorded_if_listed(self):
         bodies = UNKNOWN * 2, UNKNOWN.strip(), b"data: text\n\n", b'{"a": 1}\n{"a": 2}\n'
@@ -86,7 +85,15 @@ class OutcomeTest(RecordingTestCase):
 
     def test_stream_without_data_or_with_a_known_event_is_cut_short(self):
         ping, token = format_event({"type": "ping"}), format_event(chat())
-        for body in b"", b": wait\n\n", b"data:\n\n", ping, token[:12], UNKNOWN + token:
+        for body in (
+            b"",
+            b": wait\n\n",
+            b"data:\n\n",
+            b"data: {}\n\n",
+            ping,
+            token[:12],
+            UNKNOWN + token,
+        ):
             self.answer = lambda request, body=body: event_stream([body])
             with self.subTest(body), self.assertLogs("leasekit"):
                 with self.assertRaises(httpx2.RemoteProtocolError):

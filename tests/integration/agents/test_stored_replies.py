@@ -1,6 +1,7 @@
 """Large replies, and the stored form that 0.22.0 shares."""
 
 import itertools
+import json
 import os
 import random
 import subprocess
@@ -12,7 +13,7 @@ from functools import partial
 import httpx2
 
 from tests.integration.agents.models import URL, event_stream
-from tests.integration.agents.protocols import format_event
+from tests.integration.agents.protocols import format_event, new_id
 from tests.integration.agents.requests import RecordingTestCase
 from tests.integration.support.backend import PostgresMixin
 from tests.support.core import PROJECT_ROOT
@@ -82,6 +83,31 @@ class SizeTest(RecordingTestCase):
             with self.assertLogs("leasekit"):
                 self.assertTrue(self.attempt(lambda held: post().content) == body)
             self.assertEqual(self.count_replies(), count)
+
+
+class FallbackTest(RecordingTestCase):
+    def test_incomplete_reply_that_a_fallback_has_answered_is_replayed_whole(self):
+        def handler(held):
+            self.calls.append(b"".join(self.stream()))
+            self.pay(self.post(model="second"))
+
+        text = random.Random(1).randbytes(100_000).hex()
+        token, abort = {"choices": [{"text": text}]}, {"choices": [{"finish_reason": "abort"}]}
+        for kind, chunks in (
+            ("application/json", [json.dumps({**abort, "text": text}).encode()]),
+            ("application/json", [json.dumps({"said": text}).encode()]),
+            ("text/event-stream", [*map(format_event, [token, abort, {"usage": 1}, "[DONE]"])]),
+        ):
+            answers = [("text", []), event_stream(chunks, **{"content-type": kind})]
+            self.answer = lambda request, answers=answers: answers.pop()
+            with self.assertLogs("leasekit", "WARNING"):
+                self.attempt(handler, name=(name := new_id()))
+                self.run_job(handler, name=name)
+            self.assertEqual(self.calls.count(b"".join(chunks)), 2)
+
+
+class PostgresFallbackTest(PostgresMixin, FallbackTest):
+    pass
 
 
 # It prints a checksum of the reply to a request with a time and a tool's output.
