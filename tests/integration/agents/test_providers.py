@@ -92,6 +92,7 @@ class ProviderTestCase(HoldTestCase):
             **dict.fromkeys(["GOOGLE_API_KEY", "GROQ_API_KEY", "ANTHROPIC_API_KEY"], "unused"),
             LITELLM_LOCAL_MODEL_COST_MAP="True",  # or it downloads these
             LITELLM_LOCAL_ANTHROPIC_BETA_HEADERS="True",
+            HF_HUB_OFFLINE="1",
             no_proxy="127.0.0.1",
         )
         environment.start()
