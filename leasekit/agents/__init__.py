@@ -20,9 +20,9 @@ from typing import Any, TypeVar, overload
 
 from leasekit.agents.clients import new_client
 from leasekit.agents.matching import check_options
-from leasekit.effects import tools
 from leasekit.events.logger import get_logger
 from leasekit.holds.held import Held, enclosing_work, gate_of
+from leasekit.tools import wrapper
 
 __all__ = ["async_http_client", "current", "http_client", "tool"]
 
@@ -112,9 +112,9 @@ def tool(
         TypeError: An option has the wrong type, or the function has no name.
         ValueError: An option names a parameter that the function lacks.
     """
-    options = tools.check_tool_options(once_per, ignore, key, refusals, check, repeat)
+    options = wrapper.check_tool_options(once_per, ignore, key, refusals, check, repeat)
     return partial(
-        tools.make_shared_tool, lambda name: gate_of(_find_work(f"the tool {name}")), options
+        wrapper.make_shared_tool, lambda name: gate_of(_find_work(f"the tool {name}")), options
     )
 
 

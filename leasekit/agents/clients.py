@@ -15,6 +15,7 @@ from functools import cache, partial
 from types import ModuleType
 from typing import Any, Final
 
+from leasekit.agent_replay.holder import replay_of
 from leasekit.agents import connections, replies, requests
 from leasekit.agents.credentials import hide_credentials
 from leasekit.agents.exchange import Exchange
@@ -22,8 +23,7 @@ from leasekit.agents.matching import Matching
 from leasekit.agents.model_call import ModelCall, find_gate
 from leasekit.agents.outcome import UNKNOWN_FORMAT_WARNING
 from leasekit.concurrency.synchronous import run_synchronously
-from leasekit.effects.encoding import digest
-from leasekit.effects.steps import steps_of
+from leasekit.effects.stored_format import digest
 from leasekit.events.logger import warn_once
 
 LIBRARIES: Final = "httpx2", "httpx"
@@ -98,7 +98,7 @@ class _Recorder:
             creation = await request.aread() if is_async else request.read()
             response = await send(stream=False)
             if conversation := replies.load_object(response.content).get("id"):
-                departures = steps_of(gate).departures
+                departures = replay_of(gate).departures
                 departures.new_conversations[str(conversation)] = digest(repr(creation))
             return response
         return await send(stream=is_stream)

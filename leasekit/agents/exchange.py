@@ -14,7 +14,7 @@ from leasekit.agents.outcome import STREAM_ERROR, Outcome
 from leasekit.agents.relay import Relay
 from leasekit.agents.replies import EventStream
 from leasekit.agents.stored_replies import Reply, ReplyBuffer, unpack
-from leasekit.effects.binding import Refusal
+from leasekit.effects.stored_format import Refusal
 
 _Result = TypeVar("_Result")
 

@@ -1,7 +1,10 @@
 """Follow the requests that a provider has failed to answer, which a framework can hide.
 
-It can pass a sub-agent's exception to the parent's model, which apologizes. It can also start that
-sub-agent again, which then acts on new replies.
+    parent = Agent(name="support", tools=[billing.as_tool("billing", "Refund an order.")])
+    await Runner.run(parent, ticket)  # returns, although the request of `billing` has got a 500
+
+A framework can pass a sub-agent's exception to the parent's model, which apologizes. It can also
+start that sub-agent again, which then acts on new replies.
 """
 
 from __future__ import annotations
@@ -14,10 +17,10 @@ from typing import Final, NamedTuple
 from leasekit.agents.reactions import Reaction, is_error, to_words
 from leasekit.agents.replies import load_object
 from leasekit.agents.requests import Output, ParsedRequest, text_of
-from leasekit.effects.binding import Refusal
-from leasekit.effects.calls import ticks
-from leasekit.effects.write_gate import WriteGate
+from leasekit.effects.stored_format import Refusal
 from leasekit.events.logger import get_logger, warn_once
+from leasekit.gate.calls import ticks
+from leasekit.gate.write_gate import WriteGate
 
 # The Agents SDK reports any exception in this way, although the user has not asked it to.
 HIDDEN_ERROR: Final = "An error occurred while running the tool"

@@ -1,5 +1,13 @@
 """Tell from a request whether it reacts to a call that has failed, or to a changed output.
 
+    try:
+        refund(order)
+    except NotPerformed as error:
+        send_voucher(ask_model(f"The refund has failed: {error}"))
+
+If the refund succeeded in a retry, the customer would get both. A request that quotes a failure, or
+has an output that is worded like an error, therefore makes a replay repeat that failure.
+
 A request that merely follows a failure can belong to a parallel agent or to a batch's next item.
 Replaying that failure would keep the job from ever finishing.
 """
@@ -11,9 +19,9 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from leasekit.agent_replay.recording import Failure, Place
 from leasekit.agents.requests import Output, ParsedRequest, text_of
-from leasekit.effects.calls import ticks
-from leasekit.effects.recording import Failure, Place
+from leasekit.gate.calls import ticks
 
 # As the frameworks report an exception. JSON can have such words in a successful output.
 ERROR_REPORT: Final = re.compile(r"[^{\[]{0,60}(error|exception|\bfailed)\b", re.IGNORECASE)

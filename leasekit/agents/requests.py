@@ -1,5 +1,10 @@
 """Split a request to a model into its outline and the parts that can vary between attempts.
 
+    agent = Agent(name="support", instructions=f"It is now {datetime.now()}.")
+
+Each attempt sends another time. Unless `TIME` recognizes it, the retry's request counts as new, and
+the agent can act on a second reply.
+
 This module knows the request formats of OpenAI and Anthropic.
 """
 
@@ -12,7 +17,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
-from leasekit.effects.encoding import digest
+from leasekit.effects.stored_format import digest
 
 MODEL_PATHS: Final = (
     "/completions",

@@ -1,7 +1,15 @@
 """Keep work from being done without a call that has no outcome, and that a retry can skip.
 
-A later attempt replays the enclosing call, or skips the LangGraph task, once that is recorded. The
-step is therefore stored as *owed*: it has an open intent until some attempt makes the call.
+    async def delegate(key):
+        asyncio.create_task(send_email("ada"))  # a tool, which nothing awaits
+        return "delegated"
+
+    await held.effect("delegate", delegate)
+
+Suppose that the attempt ends before the email is sent. The next one replays "delegate" without
+running its function, so the job would be done without the email. A LangGraph task that a saver has
+recorded is skipped in the same way. The email's step is therefore stored as *owed*: it has an open
+intent until some attempt makes the call.
 
 An attempt that crashes stores nothing more. A running call is therefore owed *provisionally*,
 before its caller is recorded, and the attempt waives that once it can do without the call.
@@ -14,12 +22,12 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from leasekit.backends.base import Session
-from leasekit.effects import graph_runs, protocol, store
-from leasekit.effects.calls import ORIGIN_ATTRIBUTE, Phase, enclosing_calls
+from leasekit.effects import protocol, store
 from leasekit.effects.transitions import Call, Caller
-from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import GiveUp
 from leasekit.events.exceptions import walk_exceptions
+from leasekit.gate.calls import ORIGIN_ATTRIBUTE, Phase, enclosing_calls
+from leasekit.gate.write_gate import WriteGate
 from leasekit.jobs.operations import read_scope
 
 FindStep = Callable[[], str | None]  # returns None if the call is no longer needed
@@ -34,14 +42,16 @@ def caller_of(gate: WriteGate) -> Caller:
 class CallSite:
     """The calls and the LangGraph task that enclose the code which creates it.
 
+    `is_task_recorded` tells whether a retry skips that task. It is None unless one has a saver.
+
     Attributes:
         has_decided: Whether the call has decided the work.
     """
 
-    def __init__(self, gate: WriteGate, function: object = None) -> None:
+    def __init__(self, gate: WriteGate, is_task_recorded: Callable[[], bool] | None) -> None:
         self._gate = gate
         self._outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
-        self._is_task_recorded = graph_runs.watch_task(gate, function)
+        self._is_task_recorded = is_task_recorded
         self._was_recorded = False
         self.has_decided = False
         self._call: Call | None = None

@@ -14,11 +14,11 @@ from typing import Protocol, TypeVar
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, RetryPolicy, is_transient
 from leasekit.effects import store
-from leasekit.effects.backlog import Backlog
-from leasekit.effects.binding import Act, Refusal
+from leasekit.effects.stored_format import Act, Refusal
 from leasekit.effects.transitions import Call, Caller, Effect
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, ToolConflict
 from leasekit.events.recorder import report_rejection
+from leasekit.gate.backlog import Backlog
 from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
 from leasekit.jobs.outcomes import JobResult

@@ -14,16 +14,15 @@ from typing import Final
 
 from leasekit.backends.base import Session
 from leasekit.effects import protocol, store
-from leasekit.effects.binding import Act, Arguments
 from leasekit.effects.call_site import caller_of
-from leasekit.effects.calls import POLL_SECONDS, Phase
-from leasekit.effects.handover import strip_prefix
-from leasekit.effects.recording import Place
 from leasekit.effects.step_call import StepCall
 from leasekit.effects.steps import steps_of
-from leasekit.effects.write_gate import WriteGate
+from leasekit.effects.stored_format import Act, Arguments, SavedTask, strip_prefix
 from leasekit.errors import DEPARTURE_PREFIX, GiveUp
+from leasekit.gate.calls import POLL_SECONDS, Phase
+from leasekit.gate.write_gate import WriteGate
 
+SUSPENSIONS: Final = "GraphInterrupt", "NodeInterrupt", "ApprovalRequired", "CallDeferred"
 LATE_CALL_ERROR: Final = (
     "require_replay must be called before the first tool, effect or recorded request of the work"
 )
@@ -48,6 +47,11 @@ def rule_of(gate: WriteGate) -> ReplayRule | None:
     return gate.states.get(ReplayRule)
 
 
+def is_suspension(error: Exception) -> bool:
+    """Return whether a framework repeats the call later, instead of telling its model."""
+    return any(kind.__name__ in SUSPENSIONS for kind in type(error).__mro__)
+
+
 class ReplayRule:
     """Applies the rule to one holder. Any thread can use it.
 
@@ -61,10 +65,10 @@ class ReplayRule:
         self._skipped: list[str] = []  # by the departure that has decided the work
         self._waiting: set[str] = set()  # the steps of new acts
 
-    async def note_call(self, call: StepCall, place: Place) -> None:
-        """Note that the work has reached a tool or an effect."""
+    async def note_call(self, call: StepCall, act: Act) -> None:
+        """Note that the work has reached a tool or an effect. `act` says where."""
         await self._steps.load(call)
-        self._steps.acts.note_task(place.task)
+        self._steps.acts.note_task(SavedTask(*act.task) if act.task else None, act.task_ids)
         # The retry of a turn that has stopped at an interrupt uses copies of its own steps.
         await self._reach(call, [strip_prefix(call.step)])
 
@@ -79,7 +83,7 @@ class ReplayRule:
             clear = partial(store.clear_departure, caller=self._caller, step=step)
             await protocol.run_with_retries(call, clear)
 
-    async def admit(self, call: StepCall, place: Place) -> Act:
+    async def admit(self, call: StepCall, act: Act) -> Act:
         """Wait until an act may start, and return its mark. Raise GiveUp if it may not."""
         is_new = self._steps.acts.is_new(call.step)
         if is_new and self._steps.acts.has_missing():
@@ -90,7 +94,7 @@ class ReplayRule:
                     raise error
             finally:
                 self._waiting.discard(call.step)
-        return Act(place.enclosing, place.task.as_saved(), place.task.ids, may_resume=not is_new)
+        return act._replace(may_resume=not is_new)
 
     async def _wait(self, call: StepCall) -> Exception | None:
         """Return why the parallel branches have not reached the missing acts, unless they have."""

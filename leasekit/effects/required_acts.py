@@ -10,9 +10,15 @@ import threading
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
-from leasekit.effects.binding import Act, Arguments, BoundStep
-from leasekit.effects.encoding import digest
-from leasekit.effects.graph_runs import SavedTask, Task, are_parallel
+from leasekit.effects.stored_format import (
+    Act,
+    Arguments,
+    BoundStep,
+    SavedTask,
+    TaskIds,
+    are_parallel,
+    digest,
+)
 
 
 class RequiredActs:
@@ -52,15 +58,15 @@ class RequiredActs:
             if step not in self._reached and digest(step) not in self._accepted:
                 self._missing.add(step)
 
-    def note_task(self, running: Task) -> None:
+    def note_task(self, task: SavedTask | None, task_ids: TaskIds) -> None:
         """Require the acts of a running task, and those of its thread's later supersteps."""
-        if not self._acts or (task := running.as_saved()) is None:
+        if not self._acts or task is None:
             return
         with self._lock:
             saved = self._saved[task.thread]
             for step in saved.pop(task, ()):
                 # Only their IDs tell the subgraphs of two `@task` calls apart.
-                if are_parallel(self._acts[step].task_ids, running.ids):
+                if are_parallel(self._acts[step].task_ids, task_ids):
                     saved.setdefault(task, []).append(step)
                 else:
                     self._require([step])

@@ -10,11 +10,10 @@ from functools import partial
 from typing import Any, Final, cast
 
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
-from leasekit.effects import binding, transitions
-from leasekit.effects.binding import UNKNOWN_BINDING, BoundStep, Refusal
-from leasekit.effects.encoding import digest
-from leasekit.effects.starts import Starts
-from leasekit.effects.swap import expect_step, swap_step, to_parameters
+from leasekit.effects import stored_format, transitions
+from leasekit.effects.compare_and_swap import expect_step, swap_step, to_parameters
+from leasekit.effects.step_order import StepOrder
+from leasekit.effects.stored_format import UNKNOWN_BINDING, BoundStep, Refusal, digest
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
 from leasekit.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
@@ -126,7 +125,7 @@ def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
     """Return each step of a name. One without a binding gets UNKNOWN_BINDING."""
     rows = session.read((sql.LIST_CALL_IDS, {"name": name})).results[0]
     return {
-        step: BoundStep._make((*fields, binding.decode(column)[1] or UNKNOWN_BINDING))
+        step: BoundStep._make((*fields, stored_format.decode(column)[1] or UNKNOWN_BINDING))
         for step, *fields, column in rows
     }
 
@@ -148,7 +147,7 @@ def resolve_step(
     if result is None and stored.effect and stored.effect.binding:
         steps = read_bound_steps(session, name)
         if step in steps and steps[step].has_reply():
-            later_step = Starts(steps).find_later(steps[step])
+            later_step = StepOrder(steps).find_later(steps[step])
             transition = partial(
                 transitions.discard_reply,
                 attempt=attempt,
@@ -282,5 +281,5 @@ def _parse_step(name: str, row: Row) -> StepRecord:
 def parse_effect(columns: Sequence[Any]) -> Effect:
     """Parse the columns of a step, in the order of the fields of `Effect`."""
     effect = Effect(*columns)
-    call_id, bound = binding.decode(effect.call_id)
+    call_id, bound = stored_format.decode(effect.call_id)
     return effect._replace(call_id=call_id, binding=bound)

@@ -32,16 +32,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NamedTuple
 
-from leasekit.effects.binding import (
+from leasekit.effects.stored_format import (
     UNKNOWN_BINDING,
     Act,
     Arguments,
     Binding,
     BoundStep,
     ModelRequest,
+    Omitted,
     Refusal,
 )
-from leasekit.effects.omitted import Omitted
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs import values
@@ -83,7 +83,7 @@ class Call(NamedTuple):
     tick: int = 0  # as in `Binding`
     identity: str = ""  # likewise
     place: str = ""  # likewise
-    mark: str = ""  # see `handover`
+    mark: str = ""  # see `turn_steps`
     request: ModelRequest | None = None  # of a model's call
     act: Act | None = None  # as in `Binding`
 
@@ -387,7 +387,7 @@ def allow_call(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
 
 
 def inherit(stored: StepRecord, now: int, *, caller: Caller, effect: Effect) -> StepRecord:
-    """Copy another job's step, unless the caller has one of that name; see `handover`."""
+    """Copy another job's step, unless the caller has one of that name; see `turn_steps`."""
     check_is_current(stored, caller)
     if stored.effect is None:
         return stored._replace(effect=effect)

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
 from leasekit.concurrency.context import new_variable
 from leasekit.durations import wait_seconds
-from leasekit.effects.calls import has_work_context
-from leasekit.effects.write_gate import WriteGate
+from leasekit.gate.calls import has_work_context
+from leasekit.gate.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import
     from pathlib import Path
@@ -140,9 +140,9 @@ class Held(_HeldFields):
             TypeError: A function that is not a coroutine function returned an awaitable. The intent
                 stays open. To bind arguments, use `functools.partial` instead of `lambda`.
         """
-        from leasekit.effects.functions import perform_function  # slow to import
+        from leasekit.holds.effect import perform_effect  # slow to import
 
-        return perform_function(gate_of(self), step, function, check, repeat=repeat)
+        return perform_effect(gate_of(self), step, function, check, repeat=repeat)
 
     @overload
     def tool(
@@ -220,12 +220,12 @@ class Held(_HeldFields):
             ValueError: The hold does not have `once=True`, an option names a parameter that the
                 function lacks, or a different function is already a tool of the same name.
         """
-        from leasekit.effects import tools  # slow to import
+        from leasekit.tools import wrapper  # slow to import
 
         gate = gate_of(self)
         gate.check_can_have_steps("tool")
-        options = tools.check_tool_options(once_per, ignore, key, refusals, check, repeat)
-        return partial(tools.make_tool, gate, options)
+        options = wrapper.check_tool_options(once_per, ignore, key, refusals, check, repeat)
+        return partial(wrapper.make_tool, gate, options)
 
     def require_replay(self, *, wait: float | timedelta = 30) -> None:
         """Give the work up if an attempt leaves the path on which an earlier one has acted.

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 from leasekit.backends.base import Backend
 from leasekit.concurrency.threads import start_with_signals_blocked
-from leasekit.effects.write_gate import WriteGate
 from leasekit.events.logger import get_logger
 from leasekit.events.model import describe_success
+from leasekit.gate.write_gate import WriteGate
 from leasekit.holds.held import Held
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient

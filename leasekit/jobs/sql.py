@@ -356,7 +356,7 @@ UPDATE leases_effect AS effect SET state = 'cleared'
 WHERE name = {{name}} AND {_LACKS_RESULT} AND may_repeat = 1
 """
 
-# ---- Changing a step in one statement of PostgreSQL; see `leasekit.effects.swap`
+# ---- Changing a step in one statement of PostgreSQL; see `leasekit.effects.compare_and_swap`
 
 # Less than the shortest response timeout. An intent that a pooler or the network has held up must
 # not be stored after its caller has given up, and has found nothing to withdraw.

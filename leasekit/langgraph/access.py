@@ -7,8 +7,8 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from leasekit.effects.call_site import list_skippable_sites, owe_provisionally
-from leasekit.effects.calls import ActiveCall
-from leasekit.effects.protected_task import ProtectedTask
+from leasekit.gate.calls import ActiveCall
+from leasekit.gate.protected_task import ProtectedTask
 from leasekit.holds.held import Held, gate_of
 from leasekit.langgraph.savers import KnownSaver
 from leasekit.sql import protocol

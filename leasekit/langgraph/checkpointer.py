@@ -32,7 +32,7 @@ class _Checkpointer:
 
     def __init__(self, access: FencedAccess, turn: TurnProgress | None) -> None:
         self._access, self._turn = access, turn
-        self._leases_progress = Progress()  # `leasekit.effects.graph_runs` reads it
+        self._leases_progress = Progress()  # `leasekit.langgraph_internals` reads it
         self._saver = access.saver.original
         self.serde = self._saver.serde
         self.loop = getattr(self._saver, "loop", None)

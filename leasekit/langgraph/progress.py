@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from leasekit.effects.graph_runs import NESTING_MARK, has_finished
+from leasekit.langgraph_internals import NESTING_MARK, has_finished
 
 
 class Progress:

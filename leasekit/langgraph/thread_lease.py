@@ -11,7 +11,7 @@ from typing import Final
 from leasekit.backends.base import Session, worker_id
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.effects import protocol
-from leasekit.effects.encoding import digest
+from leasekit.effects.stored_format import digest
 from leasekit.errors import Done, Retry, Taken
 from leasekit.holds.held import Held, gate_of
 from leasekit.jobs.operations import read_name_states

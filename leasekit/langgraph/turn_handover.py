@@ -8,16 +8,17 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
+from leasekit import langgraph_internals as internals
+from leasekit.agent_replay import turn_steps
+from leasekit.agent_replay.holder import replay_of
+from leasekit.agent_replay.turn_steps import StoredStep, TurnSteps
 from leasekit.backends.base import Session
-from leasekit.effects import graph_runs, handover
 from leasekit.effects.call_site import caller_of
-from leasekit.effects.handover import StoredStep, TurnSteps
 from leasekit.effects.protocol import Driver, run_with_retries
 from leasekit.effects.steps import steps_of
-from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import GiveUp
-from leasekit.langgraph import runs
-from leasekit.langgraph.runs import WITHOUT_ID, Run
+from leasekit.gate.write_gate import WriteGate
+from leasekit.langgraph_internals import WITHOUT_ID, Run
 from leasekit.sql.state import state_of
 
 
@@ -47,14 +48,14 @@ class TurnHandover:
     def __init__(self, gate: WriteGate, thread_id: str, turn_id: str, stored: Stop) -> None:
         self._gate, self._thread_id, self._turn_id = gate, thread_id, turn_id
         self.stored = stored
-        self.steps = steps_of(gate).turns[thread_id] = TurnSteps(thread_id)
+        self.steps = replay_of(gate).turns[thread_id] = TurnSteps(thread_id)
         self._is_resuming = False  # the stored superstep
         self._operations: dict[str, set[str]] = defaultdict(set)  # their marks
         state_of(gate).step_watchers[thread_id] = self._note_operation
 
     async def start(self, run: Run, saved: Any, driver: Driver, *, is_first: bool) -> None:
         """Begin a run of the outermost graph at a checkpoint tuple."""
-        if not run.is_resuming and runs.list_questions(saved):
+        if not run.is_resuming and internals.list_questions(saved):
             self.stored = self.stored._replace(dropped_by=self._turn_id)
         if is_first and run.is_resuming and saved and self.stored.turn:
             await run_with_retries(driver, partial(self._inherit, saved))
@@ -64,8 +65,8 @@ class TurnHandover:
     def check_answers(self, run: Run, saved: Any) -> None:
         """Raise GiveUp unless each answer in a run's input has its own question."""
         answers = run.list_answers()
-        unasked = answers.keys() - {WITHOUT_ID, *runs.list_questions(saved)}
-        if unasked or (answers and not runs.has_tasks(saved)):
+        unasked = answers.keys() - {WITHOUT_ID, *internals.list_questions(saved)}
+        if unasked or (answers and not internals.has_tasks(saved)):
             raise GiveUp(
                 f"the thread {self._thread_id!r} has no open question for this job's answer; "
                 "another turn has answered it, or has sent a new message"
@@ -81,8 +82,12 @@ class TurnHandover:
         nodes = self.stored.nodes
         if not (nodes and saved and saved.metadata.get("source") == "update"):
             return
-        has_open_calls = self.stored.operations or handover.has_result(self.stored.steps)
-        if runs.may_run_next(saved, nodes) if is_root else self._is_resuming and has_open_calls:
+        has_open_calls = self.stored.operations or turn_steps.has_result(self.stored.steps)
+        if (
+            internals.may_run_next(saved, nodes)
+            if is_root
+            else self._is_resuming and has_open_calls
+        ):
             error = GiveUp(
                 f"update_state has changed {self._thread_id!r}, so its interrupted node would "
                 "repeat the calls that it has made; edit the state with Command(update=...) instead"
@@ -93,11 +98,11 @@ class TurnHandover:
     def follows_stop(self, saved: Any) -> bool:
         """Return whether a checkpoint tuple directly follows the stored superstep."""
         parent = saved.parent_config["configurable"] if saved and saved.parent_config else {}
-        return graph_runs.superstep_of(parent.get("checkpoint_id")) == self.stored.superstep
+        return internals.superstep_of(parent.get("checkpoint_id")) == self.stored.superstep
 
     def _inherit(self, saved: Any, session: Session) -> None:
         """Copy the stored steps if a run resumes their superstep."""
-        superstep = graph_runs.superstep_of(saved.checkpoint["id"])
+        superstep = internals.superstep_of(saved.checkpoint["id"])
         self._is_resuming = superstep == self.stored.superstep
         if self._is_resuming and self.stored.steps:
             caller = caller_of(self._gate)
@@ -106,11 +111,11 @@ class TurnHandover:
 
     def _note_operation(self, step: str) -> None:
         """The application's database can have pruned the earlier job's row by now."""
-        task = graph_runs.locate_task(self._gate, None)
-        steps_of(self._gate).recording.note_start(task)
+        task = internals.locate_task(self._gate, None)
+        replay_of(self._gate).recording.note_start(task)
         mark = self.steps.mark(task)
         is_other_turn = self._is_resuming and self.stored.turn != self._turn_id
-        if is_other_turn and handover.has_mark(self.stored.operations.get(step, ()), mark):
+        if is_other_turn and turn_steps.has_mark(self.stored.operations.get(step, ()), mark):
             raise GiveUp(
                 f"record_once would repeat the step {step!r} of the job that has asked the "
                 "question; call it after the last interrupt, or inside a wrapped tool"

@@ -8,21 +8,21 @@ from asyncio import CancelledError
 from functools import partial
 from typing import Any, Final
 
+from leasekit import langgraph_internals as internals
+from leasekit.agent_replay.holder import replay_of
 from leasekit.backends.base import Parameters
 from leasekit.effects import protocol
-from leasekit.effects.calls import POLL_SECONDS
 from leasekit.effects.step_call import StepCall
-from leasekit.effects.steps import steps_of
 from leasekit.errors import GiveUp
 from leasekit.events.logger import get_logger
-from leasekit.langgraph import runs, turn_table
+from leasekit.gate.calls import POLL_SECONDS
+from leasekit.langgraph import turn_table
 from leasekit.langgraph.access import FencedAccess
-from leasekit.langgraph.runs import Run
 from leasekit.langgraph.thread_lease import ThreadLease
 from leasekit.langgraph.turn_handover import Stop, TurnHandover
 from leasekit.langgraph.turn_table import State, TurnRow
 from leasekit.langgraph.turn_writes import TURN_KEY, PreparedWrite, TurnWrites
-from leasekit.langgraph_internals import INTERRUPT
+from leasekit.langgraph_internals import INTERRUPT, Run
 from leasekit.sql.adapters.base import Adapter
 
 TOKENS_WARNING: Final = (
@@ -68,7 +68,7 @@ class TurnProgress:
 
     async def note_read(self, saved: Any, config: Any) -> Any:
         """Return a checkpoint tuple as its reader must see it."""
-        if (run := runs.find_run(config)) is None:
+        if (run := internals.find_run(config)) is None:
             return saved
         namespace = config["configurable"].get("checkpoint_ns", "")
         if not namespace:
@@ -79,12 +79,12 @@ class TurnProgress:
             return None
         is_own = saved.metadata.get(TURN_KEY) == self._turn_id
         if self._is_retry and is_own and saved.metadata.get("source") != "update":
-            if run.stops_after_nodes and runs.has_tasks(saved):
+            if run.stops_after_nodes and internals.has_tasks(saved):
                 raise GiveUp(
                     f"the thread {self._thread_id!r} may have stopped at interrupt_after, which a "
                     "retry would pass; use interrupt or interrupt_before instead"
                 )
-            runs.keep_breakpoints(saved.checkpoint)
+            internals.keep_breakpoints(saved.checkpoint)
         return self.writes.note_read(saved, namespace)
 
     async def _start(self, run: Run, saved: Any, place: dict[str, Any]) -> None:
@@ -124,7 +124,7 @@ class TurnProgress:
             get_logger().warning(TOKENS_WARNING, self._thread_id)
 
     async def _check_is_not_abandoned(self, saved: Any) -> None:
-        if self._row.state != "abandoned" or not runs.has_tasks(saved):
+        if self._row.state != "abandoned" or not internals.has_tasks(saved):
             return
         if previous := self.previous:  # so that its job can still be retried
             parameters = previous.to_parameters(self._thread_id)
@@ -175,7 +175,7 @@ class TurnProgress:
 
     def check_question(self, config: Any, writes: Any, task_id: str, task_path: str = "") -> None:
         """Refuse a `put_writes` with a question whose answer could apply to another reply."""
-        recording = steps_of(self._gate).recording
+        recording = replay_of(self._gate).recording
         if INTERRUPT in dict(writes) and recording.may_have_replaced_reply(task_id):
             self._gate.calls.decide(error := RuntimeError(HIDDEN_RETRY))
             raise error

@@ -66,7 +66,7 @@ class TurnRow(NamedTuple):
     began_at: int  # Unix time in milliseconds
     checkpoint_id: str  # the thread's latest at that time; empty if it had none
     state: State
-    steps: str  # see `leasekit.effects.handover`
+    steps: str  # see `leasekit.agent_replay.turn_steps`
     has_started: int = 0  # 1 once the thread has the turn's input
     answers: str = ""  # see `TurnWrites`
 

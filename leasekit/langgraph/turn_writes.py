@@ -14,10 +14,18 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, Final, Literal, NamedTuple
 
-from leasekit.effects.graph_runs import has_finished, superstep_of
-from leasekit.langgraph import runs
-from leasekit.langgraph.runs import WITHOUT_ID, Run
-from leasekit.langgraph_internals import ERROR, HANDLED, INPUT_TASK, INTERRUPT, RESUME
+from leasekit import langgraph_internals as internals
+from leasekit.langgraph_internals import (
+    ERROR,
+    HANDLED,
+    INPUT_TASK,
+    INTERRUPT,
+    RESUME,
+    WITHOUT_ID,
+    Run,
+    has_finished,
+    superstep_of,
+)
 
 TURN_KEY: Final = "leases_turn"  # in a checkpoint's metadata
 Ending = Literal["asked", "failed", "cancelled"]  # of a node
@@ -76,7 +84,7 @@ class TurnWrites:
         if channel == RESUME and task_id != INPUT_TASK:
             self._given[task_id] = list(value)
         elif channel == INTERRUPT:
-            self._questions[namespace][task_id] = runs.ids_of(value)
+            self._questions[namespace][task_id] = internals.ids_of(value)
 
     def prepare_put(
         self, config: Any, checkpoint: Any, metadata: Any, new_versions: Any

@@ -17,14 +17,14 @@ from leasekit.backends.base import FILE_SCHEME, Session, clock
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.concurrency.tasks import wait_despite_cancellation
 from leasekit.effects import protocol, store
-from leasekit.effects.binding import INHERITED_EPOCH
-from leasekit.effects.protected_task import ProtectedTask
 from leasekit.effects.step_call import StepCall
+from leasekit.effects.stored_format import INHERITED_EPOCH
 from leasekit.errors import GiveUp, Retry
+from leasekit.gate.protected_task import ProtectedTask
 from leasekit.holds.held import Held, gate_of
 from leasekit.jobs import sql
 from leasekit.jobs.operations import OperationScope, read_name_states, read_scope
-from leasekit.langgraph import runs, turn_table
+from leasekit.langgraph import turn_table
 from leasekit.langgraph.access import FencedAccess
 from leasekit.langgraph.checkpointer import new_checkpointer
 from leasekit.langgraph.savers import KnownSaver
@@ -174,7 +174,7 @@ class TurnContextManager:
             if previous.state == "running" and not previous.has_started:
                 is_intact = await self._call(partial(_has_made_no_call, previous.owner))
             return row._replace(state="stopped" if is_intact else "abandoned", steps=previous.steps)
-        if runs.has_tasks(latest) and not (is_update or runs.list_questions(latest)):
+        if internals.has_tasks(latest) and not (is_update or internals.list_questions(latest)):
             raise self._give_up("has an unfinished run that is not a turn")
         return row
 

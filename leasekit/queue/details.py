@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import Backend, Query, Row
 from leasekit.backends.retry import is_transient
-from leasekit.effects.starts import Starts
+from leasekit.effects.step_order import StepOrder
 from leasekit.effects.store import parse_effect
 from leasekit.effects.transitions import Effect
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerError
@@ -152,7 +152,7 @@ def _parse_steps(rows: Iterable[Row]) -> tuple[StepStatus, ...]:
     for step, fence, *columns in rows:
         effect = parse_effect(columns)
         statuses[step], bound[step] = _describe_step(step, fence, effect), effect.as_bound_step()
-    starts = Starts(bound)
+    starts = StepOrder(bound)
     replies = sorted((each.order(), step) for step, each in bound.items() if each.has_reply())
     for _, step in replies:
         statuses[step].reply = True

@@ -14,9 +14,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from leasekit.effects.calls import ActiveCall, enclosing_calls
-from leasekit.effects.write_gate import WriteGate
 from leasekit.events.logger import warn_once
+from leasekit.gate.calls import ActiveCall, enclosing_calls
+from leasekit.gate.write_gate import WriteGate
 from leasekit.output.durability import syncing
 from leasekit.replication import WAIT_CANCELLED, WAIT_FUNCTION
 from leases import OutcomeUnknown

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Parameters, Row
-from leasekit.effects.write_gate import WriteGate
+from leasekit.gate.write_gate import WriteGate
 from leasekit.jobs.operations import OperationScope
 from leasekit.jobs.schema import GET_VERSION, VERSION
 from leasekit.jobs.sql import GET_OPERATION_SCOPE, IS_LATEST_ATTEMPT

@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from leasekit.concurrency.synchronous import run_synchronously
-from leasekit.effects.write_gate import WriteGate
+from leasekit.gate.write_gate import WriteGate
 from leasekit.jobs.lock_waits import fenced_files
 from leasekit.sql.adapters.base import Adapter, TransactionWatch
 

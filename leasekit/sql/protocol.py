@@ -20,8 +20,8 @@ from typing import Final, TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.sqlite import connect
-from leasekit.effects.write_gate import WriteGate
 from leasekit.errors import Superseded
+from leasekit.gate.write_gate import WriteGate
 from leasekit.holds.held import Held, gate_of
 from leasekit.jobs.lock_waits import is_locked_file
 from leasekit.jobs.operations import OperationScope, read_scope

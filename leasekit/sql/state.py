@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 
-from leasekit.effects.write_gate import WriteGate
+from leasekit.gate.write_gate import WriteGate
 from leasekit.jobs.operations import OperationScope
 from leasekit.sql.open_transactions import OpenTransactions
 from leases import LARGEST

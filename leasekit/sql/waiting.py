@@ -17,9 +17,9 @@ from typing import Final
 
 from leasekit.backends.base import Parameters, Row
 from leasekit.backends.lock_holder import describe_process, find_lock_holder
-from leasekit.effects.write_gate import WriteGate
 from leasekit.events.exceptions import walk_exceptions
 from leasekit.events.logger import get_logger
+from leasekit.gate.write_gate import WriteGate
 from leasekit.jobs.lock_waits import Blockage, find_blockage
 from leasekit.sql import blockers, statements
 from leasekit.sql.adapters.base import Adapter

@@ -15,7 +15,8 @@ from leasekit.testing.tracing import MAX_VISITS
 
 # Imported on first use, which would be in every worker.
 WORKER_MODULES: Final = (
-    "leasekit.effects.tools",
+    "leasekit.holds.effect",
+    "leasekit.tools.wrapper",
     "leasekit.output.publish",
     "leasekit.sql",
     "leasekit.sql.coroutines",

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from inspect import iscoroutinefunction
 from typing import Any, Final
 
-from leasekit.effects.recording import ComparedRequest
+from leasekit.agent_replay.holder import replay_of
+from leasekit.agent_replay.recording import ComparedRequest
 from leasekit.effects.steps import steps_of
 from leasekit.events.exceptions import describe_exception
 from leasekit.holds.held import Held, gate_of
@@ -61,8 +62,9 @@ def _attempt(
     """Fill `requests`, and return why the attempt has failed. `ending` replaces its success."""
 
     def begin(held: Held) -> Any:
-        steps = steps_of(gate_of(held))
-        steps.max_wait_seconds, steps.recording.observed = MAX_WAIT_SECONDS, requests
+        gate = gate_of(held)
+        steps_of(gate).max_wait_seconds = MAX_WAIT_SECONDS
+        replay_of(gate).recording.observed = requests
         return handler(held)
 
     def end(held: Held, value: object) -> object:

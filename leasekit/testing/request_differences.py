@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 from urllib.parse import parse_qs
 
-from leasekit.effects.recording import ComparedRequest
+from leasekit.agent_replay.recording import ComparedRequest
 
 MAX_LISTED_PATHS: Final = 10
 _ABSENT: Final = object()

@@ -12,7 +12,7 @@ from functools import partial
 
 from leasekit.concurrency.tasks import wait_despite_cancellation
 from leasekit.concurrency.threads import start_with_signals_blocked
-from leasekit.effects.calls import EndCheck
+from leasekit.gate.calls import EndCheck
 from leasekit.holds.held import Held, gate_of
 from leasekit.worker import exits, handlers
 from leasekit.worker.attempt import Attempt

@@ -15,7 +15,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from leasekit.backends.base import LIBPQ_IN_ERROR
-from leasekit.effects.calls import enclosing_calls
+from leasekit.gate.calls import enclosing_calls
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import Task

@@ -1,7 +1,10 @@
 """Notice a fault of the worker's own process, with which every job would fail.
 
-It can run out of file descriptors, or its jobs can share a psycopg connection that is closed, as
-with a LangGraph saver that has no pool. This module does not import psycopg.
+    connection = psycopg.connect(url)  # closed for good once the server restarts
+    work(lambda held: save(connection, held.payload), forever=True)
+
+A worker can run out of file descriptors, or its jobs can share a psycopg connection that is closed,
+as with a LangGraph saver that has no pool. This module does not import psycopg.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Run a Python handler, and decide what its return value or exception means for its job."""
+"""Run a Python handler, and decide what its return value or exception means for its job.
+
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    work(handle)
+
+That `SystemExit` must stop the worker and requeue its job, whereas the handler's own is a failure
+of the job. `is_shutdown` tells them apart by the frames of the traceback.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +19,10 @@ from types import FrameType
 from typing import Final
 
 from leasekit.callables import check_function
-from leasekit.effects.calls import Calls
 from leasekit.errors import GiveUp, Retry
 from leasekit.events.exceptions import describe_exception, walk_exceptions
 from leasekit.events.logger import get_logger
+from leasekit.gate.calls import Calls
 from leasekit.holds.held import Held
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import VerdictKind

@@ -13,9 +13,9 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from leasekit.effects import protocol
-from leasekit.effects.backlog import Backlog
 from leasekit.effects.transitions import Call, Effect
 from leasekit.errors import EffectUnknown, NotPerformed
+from leasekit.gate.backlog import Backlog
 from leasekit.jobs import values
 from leasekit.jobs.outcomes import JobResult
 from leases import LeaseLost, OutcomeUnknown

@@ -12,7 +12,7 @@ from unittest import mock
 
 from leasekit import NotPerformed, Retry, add, cancel, coroutines, history, resolve, retry
 from leasekit.effects import store, transitions
-from leasekit.effects.swap import expect_step
+from leasekit.effects.compare_and_swap import expect_step
 from tests.effects.support import EffectTestCase
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.slow import slow

@@ -96,6 +96,15 @@ class SourceRulesTest(unittest.TestCase):
         names = "lease/statements", "postgres/tables"
         self.assertEqual(paths, [PROJECT_ROOT / f"leasekit/{name}.py" for name in names])
 
+    def test_only_one_module_reads_the_private_state_of_langgraph(self):
+        private = re.compile(
+            r"__pregel|langgraph\.(pregel|_)|get_null_resume|\._counter\b|(READ|SAVER|SCRATCHPAD)_KEY"
+        )
+        paths = [
+            path for path in source_files("leasekit") if private.search(path.read_text("utf-8"))
+        ]
+        self.assertEqual(paths, [PROJECT_ROOT / "leasekit/langgraph_internals.py"])
+
     def test_queue_sql_is_only_in_the_schema_and_sql_modules(self):
         statement = re.compile("(FROM|JOIN|INTO|UPDATE|TABLE) leases_queue")
         paths = [

@@ -1,6 +1,7 @@
 """Queue workers of earlier releases run beside those of this checkout."""
 
 import os
+import pickle
 import sys
 import unittest
 from collections import Counter
@@ -186,6 +187,18 @@ class ToolFleetTest(SchemaTestCase):
         self.assertRaises(Retry, run_job, forget_to_await, name="owed", db=self.address)
         self.assertEqual(self.attempt(True, "owed")[:2], ["bad", "good"])
         self.assertEqual(status("owed", db=self.address).jobs[0].state, "unknown")
+
+
+@slow
+class PickledExceptionTest(SchemaTestCase):
+    release = "0.22.0"
+
+    def test_exception_of_an_effect_passes_between_releases(self):
+        with self.assertRaises(ZeroDivisionError) as caught:
+            run_job(lambda held: held.effect("divide", lambda key: 1 / 0), db=self.address)
+        data = pickle.dumps(caught.exception)
+        returned = self.run_old(f"import pickle; print(pickle.dumps(pickle.loads({data})).hex())")
+        self.assertIsInstance(pickle.loads(bytes.fromhex(returned)), ZeroDivisionError)
 
 
 class Release020FleetTest(MixedFleetTest):

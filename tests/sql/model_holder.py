@@ -15,8 +15,8 @@ from typing import Any, Final, NamedTuple
 from leasekit.backends.base import Parameters, Query, Row, ServerLocation, Snapshot
 from leasekit.backends.shared_session import SharedSession
 from leasekit.concurrency.synchronous import run_synchronously
-from leasekit.effects.backlog import Backlog
-from leasekit.effects.write_gate import WriteGate
+from leasekit.gate.backlog import Backlog
+from leasekit.gate.write_gate import WriteGate
 from leasekit.holds.held import Held
 from leasekit.jobs import schema, sql
 from leasekit.lease.cancellation import Cancellation

@@ -35,10 +35,10 @@ from leasekit.cli.process.execution import SPAWN_STATUS_HELP, raise_for_status
 from leasekit.cli.process.signals import Signals
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects import protocol
-from leasekit.effects.backlog import Backlog
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller
 from leasekit.errors import EffectResultUnavailable, EffectUnknown
+from leasekit.gate.backlog import Backlog
 from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
 from leasekit.jobs.outcomes import JobResult

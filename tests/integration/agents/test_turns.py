@@ -257,7 +257,7 @@ class TurnTest(TurnTestCase):
         )
 
     def test_langgraph_with_other_internals_is_refused(self):
-        with mock.patch("leasekit.langgraph.runs.find_run", return_value=None):
+        with mock.patch("leasekit.langgraph_internals.find_run", return_value=None):
             self.assertRaisesRegex(TypeError, "internals", self.run_turn, "a")
 
     def test_misuse_is_refused(self):

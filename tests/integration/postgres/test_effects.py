@@ -19,22 +19,20 @@ from leasekit.effects.transitions import Call, Caller
 from leasekit.jobs import sql
 from tests.effects import (
     test_admission,
-    test_calls_in_flight,
     test_jobs,
-    test_nested_calls,
     test_owed_steps,
     test_provisional_steps,
     test_repair,
     test_steps,
-    test_tool_values,
-    test_tools,
 )
 from tests.effects.support import EffectTestCase
+from tests.gate import test_calls_in_flight, test_nested_calls
 from tests.integration.support.backend import (
     COUNT_LOCK_WAITERS,
     PostgresQueueTestCase,
 )
 from tests.support.holds import TIMEOUT_SECONDS
+from tests.tools import test_tool_values, test_tools
 from tests.worker import test_retry_and_give_up
 
 

@@ -1,0 +1,155 @@
+"""What one holder remembers about its agents, and what that adds to each of its calls."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from leasekit import langgraph_internals as internals
+from leasekit.agent_replay.departures import Departures
+from leasekit.agent_replay.recording import Place, Recording, name_place
+from leasekit.agent_replay.reply_order import ReplyOrder
+from leasekit.agent_replay.task_positions import Positions, TaskStep, enter_task
+from leasekit.agent_replay.turn_steps import TurnSteps
+from leasekit.effects.call_site import CallSite
+from leasekit.effects.step_call import StepCall
+from leasekit.effects.steps import Steps, steps_of
+from leasekit.effects.transitions import Call, Effect
+from leasekit.errors import GiveUp
+from leasekit.gate.calls import ticks
+from leasekit.gate.write_gate import WriteGate
+
+
+class AgentReplay:
+    """Implements `AgentHooks`. Any thread can use it, and create it at any point of the work.
+
+    Attributes:
+        turns: The steps of its turn on each LangGraph thread, with the latest last.
+        recording: The model's replies, and the failures that they answer. Call `Steps.load` first.
+        departures: What the holder has reached of that recording.
+        reply_order: The order in which it has got its replies.
+    """
+
+    def __init__(self, steps: Steps, epoch: int) -> None:
+        self.turns: dict[str, TurnSteps] = {}
+        self.recording = Recording(epoch)
+        self.departures = Departures(self.recording, steps)
+        self.reply_order = ReplyOrder()
+        self._positions = Positions()
+        steps.add_reader(self._read)
+        steps.has_agent = True
+
+    def _read(self, steps: Steps) -> None:
+        for step, each in steps.stored.items():
+            self._positions.add(step, each.binding)
+        self.recording.load(steps.earlier)
+
+    def check_graph(self, active: StepCall, *, needs_position: bool) -> None:
+        """Decide the work if this release of LangGraph keeps the call from being replayed."""
+        try:
+            internals.check_internals(active.gate, active.function, needs_position=needs_position)
+        except GiveUp as error:
+            active.decide(error)
+            raise
+
+    def enter_turn(self, active: StepCall) -> None:
+        """Use an earlier turn's step if this call repeats it, and let the next turn do the same."""
+        if not (turns := self.turns):
+            return
+        place = locate(active)
+        task = place.task
+        running = (each for each in reversed(turns.copy().values()) if each.is_running)
+        if (turn := turns.get(task.thread) or next(running, None)) is None:
+            return
+        active.mark = turn.mark(task)
+        is_needed = active.list_ancestors() or (active.site and active.site.is_recorded())
+        if turn.has_ended and turn.is_in_last_superstep(active.mark) and not is_needed:
+            from asyncio import CancelledError  # slow to import
+
+            raise CancelledError("its turn has ended, so the job that resumes it makes this call")
+        is_saved = self.watch_caller(active) if task.thread in turns else None
+        active.step = turn.choose_step(active.step, active.mark, is_saved)
+        turn.check_use(active.step, place, may_repeat=active.may_repeat)
+
+    # ---- The methods of `AgentHooks`
+
+    def watch_caller(self, active: StepCall) -> Callable[[], bool] | None:
+        """Watch the calling LangGraph task."""
+        return internals.watch_task(active.gate, active.function)
+
+    def choose_step(self, active: StepCall, *, has_rule: bool) -> None:
+        """Check the release of LangGraph, and enter the running turn."""
+        self.check_graph(active, needs_position=has_rule or bool(self.turns))
+        self.enter_turn(active)
+
+    def add_order(self, active: StepCall, call: Call) -> Call:
+        """Give a call its tick if the work uses a recording client, a shared tool or a turn."""
+        if not (self.recording.has_requests or active.calls.shared_tools or active.mark):
+            return call
+        self.departures.watch(active.gate, call)
+        return call._replace(tick=next(ticks), mark=active.mark)
+
+    def add_place(self, active: StepCall, call: Call) -> Call:
+        """Locate a call if its step stores the place, or its identity depends on that."""
+        if not (call.tick or call.act or active.is_tool):
+            return call
+        active.place = place = locate(active)
+        act = call.act and call.act._replace(task=place.task.as_saved(), task_ids=place.task.ids)
+        return call._replace(place=place.name if call.tick else "", act=act)
+
+    async def before_intent(self, active: StepCall, call: Call) -> None:
+        """Give the step the positions that it has had in the calling task."""
+        self.departures.note_place(call.place)
+        if scratchpad := internals.find_scratchpad(active.function):
+            await steps_of(active.gate).load(active)
+            step = TaskStep(call, scratchpad.task, self._positions, active.gate.session)
+            enter_task(active, step, scratchpad, self._positions)
+
+    def before_check(self, active: StepCall, intent: Effect) -> None:
+        """Let `check` take positions of its own."""
+        if active.task_step:
+            active.task_step.start(intent.key, checked_attempt=intent.attempt)
+
+    def before_function(self, active: StepCall, key: str) -> None:
+        """Note that the work may be acting on the replies so far."""
+        if self.recording.has_requests:
+            self.recording.note_start(internals.locate_task(active.gate, active.function))
+        if active.task_step:
+            active.task_step.start(key)
+
+    async def after_function(self, active: StepCall, error: Exception | None) -> None:
+        """Store the positions that the function has taken in its task."""
+        if active.task_step:
+            await active.task_step.save(active, error)
+
+    def after_replay(self, active: StepCall) -> None:
+        """Read the step's answers, as its function would have."""
+        if active.task_step:
+            active.task_step.note_replay()
+
+    def after_repeated_call(self, active: StepCall) -> None:
+        """Warn if an earlier attempt can have done something else instead."""
+        self.departures.warn_of_refusal(active.step)
+
+    def discard_caller(self, active: StepCall, error: Exception) -> None:
+        """Keep an unfenced saver from recording the calling task."""
+        internals.discard_result(active.gate, active.function, error)
+
+
+def replay_of(gate: WriteGate) -> AgentReplay:
+    """Return the state of the holder that uses `gate`. From now on, its effects call the hooks."""
+    replay: AgentReplay = gate.states.get(AgentReplay) or gate.states.setdefault(
+        AgentReplay, AgentReplay(steps_of(gate), gate.client.initial_epoch)
+    )
+    return replay
+
+
+def locate(active: StepCall) -> Place:
+    """Return what encloses a call. Its function can have a task's config."""
+    task = internals.locate_task(active.gate, active.function)
+    parent = active.parent.identity if isinstance(active.parent, StepCall) else ""
+    return Place(name_place(parent, task), task, active.list_enclosing_steps())
+
+
+def new_call_site(gate: WriteGate) -> CallSite:
+    """Return the site of the running code, including its LangGraph task."""
+    return CallSite(gate, internals.watch_task(gate, None))
