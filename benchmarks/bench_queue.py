@@ -11,6 +11,7 @@
 
 parts (default: all):
   service        `add`, `work` and `result` for each job, relative to huey and procrastinate
+  limit          the same path with a time limit, relative to one without
   huey           throughput without results, relative to huey and litequeue, with 1 and 8 processes
   threads        throughput relative to huey, with 8 threads in one process
   procrastinate  throughput relative to procrastinate on PostgreSQL, at concurrency 8
@@ -57,12 +58,13 @@ from benchmarks.queue_scaling import (
     measure_folder,
     measure_replay,
 )
-from benchmarks.queue_service import compare_services
+from benchmarks.queue_service import compare_services, measure_limit
 from benchmarks.queue_steps import compare_steps
 from benchmarks.queue_throughput import compare_processes, compare_procrastinate, compare_threads
 
 PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "service": compare_services,
+    "limit": measure_limit,
     "huey": compare_processes,
     "threads": compare_threads,
     "procrastinate": compare_procrastinate,

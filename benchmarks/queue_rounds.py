@@ -24,7 +24,7 @@ class QueueSettings(NamedTuple):
     effect_counts: tuple[int, int]  # in one job; the baseline first
     history_rounds: int
     history_sizes: tuple[int, int]  # events; the baseline first
-    peer_rounds: int  # against pgqueuer and DBOS
+    peer_rounds: int  # against pgqueuer and DBOS, and for `limit`
     steps: int  # effects, transactions or single adds in each of those rounds
     idle_load_seconds: float
 

@@ -30,6 +30,7 @@ from benchmarks.queue_rounds import (
 )
 
 OTHER_THREAD: Final = "leasekit, other thread"
+LIMIT_SECONDS: Final = 60
 
 
 class Times(NamedTuple):
@@ -77,6 +78,25 @@ def _compare(
             print_result(f"{step}: rate of {name}", ratios(seconds[peer], seconds[name]))
 
 
+def measure_limit(settings: QueueSettings) -> None:
+    """Measure the same path with and without a `limit` that no job reaches."""
+    for name, databases in ("SQLite", sqlite_databases), ("PostgreSQL", postgres_databases):
+        with skip_if_unavailable(f"limit on {name}"), databases() as new_database:
+            print(f"limit: {settings.throughput_jobs} jobs on {name}")
+            _compare_limits(new_database, settings)
+
+
+def _compare_limits(new_database: DatabaseFactory, settings: QueueSettings) -> None:
+    def measure(limit: float | None) -> Times:
+        return _run_leasekit(new_database().address, settings.throughput_jobs, limit)
+
+    candidates = {"without": partial(measure, None), "with": partial(measure, LIMIT_SECONDS)}
+    rounds = alternate(candidates, settings.peer_rounds)
+    for step in "work", "total":
+        seconds = {name: [getattr(each, step) for each in rounds[name]] for name in candidates}
+        print_result(f"{step}: rate with / without", ratios(seconds["without"], seconds["with"]))
+
+
 def _time_steps(
     count: int,
     add: Callable[[int], object],
@@ -99,12 +119,12 @@ def _time_steps(
     return Times(added - started, worked - added, time.perf_counter() - worked)
 
 
-def _run_leasekit(address: str, count: int) -> Times:
+def _run_leasekit(address: str, count: int, limit: float | None = None) -> Times:
     with leasekit.connect(address) as db:
         return _time_steps(
             count,
             lambda number: leasekit.add(f"job/{number}", payload=number, db=db),
-            lambda: leasekit.work(lambda held: held.payload + 1, db=db),
+            lambda: leasekit.work(lambda held: held.payload + 1, db=db, limit=limit),
             lambda number: leasekit.result(f"job/{number}", db=db) == number + 1,
         )
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import math
 import os
-import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from leasekit.backends.base import Backend
-from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.concurrency.timer import SharedTimer
 from leasekit.events.logger import get_logger
 from leasekit.events.model import describe_success
 from leasekit.gate.write_gate import WriteGate
@@ -61,14 +60,13 @@ class UserCodeRun:
         held._gate = self._gate
         return held
 
-    def call_at_limit(self, callback: Callable[[], object], cleanup: ExitStack) -> None:
+    def call_at_limit(
+        self, timer: SharedTimer, callback: Callable[[], object], cleanup: ExitStack
+    ) -> None:
         """Call `callback` when the limit passes, unless `cleanup` has run by then."""
         if self._limit_seconds is not None:
-            # The timer has its own thread, so that it fires even while a renewal is blocked.
-            timer = threading.Timer(min(self._limit_seconds, threading.TIMEOUT_MAX), callback)
-            timer.daemon = True
-            cleanup.callback(timer.cancel)
-            start_with_signals_blocked(timer)
+            cleanup.callback(timer.cancel, callback)
+            timer.call_later(self._limit_seconds, callback)
 
     def seconds_past_limit(self) -> float:
         """Return the time since `limit` passed. It is negative until then."""

@@ -12,6 +12,7 @@ from functools import partial
 
 from leasekit.concurrency.tasks import wait_despite_cancellation
 from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.concurrency.wakeup import Wakeup
 from leasekit.gate.calls import EndCheck
 from leasekit.holds.held import Held, gate_of
 from leasekit.worker import exits, handlers
@@ -19,7 +20,6 @@ from leasekit.worker.attempt import Attempt
 from leasekit.worker.executors import wait_for_batch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.loop import Worker
-from leasekit.worker.wakeup import Wakeup
 
 
 class AsyncExecutor:

@@ -9,11 +9,11 @@ from contextvars import copy_context
 from queue import SimpleQueue
 from typing import Final
 
+from leasekit.concurrency.wakeup import Wakeup
 from leasekit.holds.held import Held
 from leasekit.worker import django_connections
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.handlers import end_handler, run_handler
-from leasekit.worker.wakeup import Wakeup
 
 # Less than the commit that it can save. Windows would round any wait up to about 15 ms.
 BATCH_DELAY_SECONDS: Final = 0.0 if os.name == "nt" else 0.0002

@@ -18,11 +18,11 @@ from types import FrameType
 from typing import Final
 
 from leasekit.concurrency.threads import are_threads_greenlets, start_with_signals_blocked
+from leasekit.concurrency.wakeup import Wakeup
 from leasekit.holds.held import Held
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.handlers import LimitExceeded, end_handler, is_shutdown, run_handler
 from leasekit.worker.loop import Executor, Worker
-from leasekit.worker.wakeup import Wakeup
 
 WATCH_SECONDS: Final = 0.1  # between the watchdog's checks
 INTERRUPT_SECONDS: Final = 3.0  # after the limit; enough for most handlers to notice `held.lost`

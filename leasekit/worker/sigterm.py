@@ -16,8 +16,8 @@ from types import FrameType
 from typing import Any, Final
 
 from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.concurrency.wakeup import Wakeup
 from leasekit.worker.loop import Worker
-from leasekit.worker.wakeup import Wakeup
 
 SIGTERM_STATUS: Final = 128 + signal.SIGTERM
 

@@ -8,7 +8,6 @@ import stat
 import sys
 import threading
 import unittest
-import warnings
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from unittest import mock
@@ -17,6 +16,7 @@ from leasekit import Done, Taken, coroutines, hold
 from leasekit.effects import intents
 from leasekit.lease import grants
 from leases import FencedSink, LeaseTable, reconcile
+from tests.support.forks import error_in_forked_child
 from tests.support.holds import (
     SHORT_TTL_SECONDS,
     TIMEOUT_SECONDS,
@@ -27,24 +27,6 @@ from tests.support.holds import (
 )
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
-
-
-def error_in_forked_child(call):
-    """Run `call` in a forked child, and return the name of its exception or an empty string."""
-    read_fd, write_fd = os.pipe()
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # this process has threads
-        pid = os.fork()
-    if pid == 0:
-        try:
-            call()
-        except BaseException as error:
-            os.write(write_fd, type(error).__name__.encode())
-        os._exit(0)
-    os.waitpid(pid, 0)
-    os.close(write_fd)
-    with os.fdopen(read_fd) as pipe:
-        return pipe.read()
 
 
 @contextmanager
@@ -226,7 +208,7 @@ class CleanupTest(HoldTestCase):
         for module, effect in (
             ("lease.renewal", KeyboardInterrupt),
             ("lease.renewal", start_then_interrupt),
-            ("holds.run", start_then_interrupt),
+            ("concurrency.timer", start_then_interrupt),
         ):
             with (
                 self.subTest(module),

@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from unittest import mock
 
 from leasekit import add, cancel, coroutines, edit, hold
+from leasekit.concurrency.timer import SharedTimer
 from leasekit.output import durability, publish
 from leases import LeaseLost
 from tests.support.commands import CommandTest
@@ -176,7 +177,7 @@ class RetryTest(PublishTestCase):
             _, on_timeout = timer.call_args.args
             on_timeout()
 
-        with mock.patch("threading.Timer") as timer, self.reader(exceed_limit):
+        with mock.patch.object(SharedTimer, "call_later") as timer, self.reader(exceed_limit):
             with self.assertRaises(PermissionError) as caught:
                 with hold("job", output=self.file, limit=1) as held:
                     write_output(held, "new")

@@ -14,11 +14,12 @@ import json
 import os
 import shutil
 import sys
-import threading
 import time
 
 from leasekit import GiveUp, Retry, coroutines, work
 from leasekit.__main__ import main
+from leasekit.concurrency import timer
+from leasekit.concurrency.wakeup import Wakeup
 
 SLOTS = 8
 LIMIT_SECONDS = 300
@@ -60,18 +61,11 @@ class ScriptedClock:
         return now + self._offset
 
 
-class ScriptedTimer(threading.Timer):
-    """Follows that clock."""
+class PollingWakeup(Wakeup):
+    """Lets the timer notice the jump of that clock."""
 
-    def start(self):
-        self._deadline = time.monotonic() + self.interval
-        super().start()
-
-    def run(self):
-        while not self.finished.wait(POLL_SECONDS):
-            if time.monotonic() >= self._deadline:
-                self.function()
-                return
+    def wait(self, timeout_seconds):
+        return super().wait(min(timeout_seconds, POLL_SECONDS))
 
 
 def report(held, progress):
@@ -131,7 +125,8 @@ async def coroutine(held):
 
 
 def run(executor, queue, options):
-    time.monotonic, threading.Timer = ScriptedClock(), ScriptedTimer
+    time.monotonic = timer.SharedTimer._clock = ScriptedClock()
+    timer.Wakeup = PollingWakeup
     options = {**json.loads(options), "queue": queue}
     options["concurrency"] = 1 if executor == "inline" else SLOTS
     work(print, queue="empty")  # so that imports do not delay one worker's jobs

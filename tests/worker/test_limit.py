@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 import unittest
+import weakref
 from contextlib import closing
 from unittest import mock
 
@@ -49,6 +50,22 @@ class LimitTest(QueueTestCase):
 
     def run_async(self, handler, **options):
         return asyncio.run(coroutines.work(handler, limit=LIMIT_SECONDS, attempts=1, **options))
+
+    def test_limits_share_a_thread_that_keeps_no_job_and_ends_with_the_worker(self):
+        before, threads, jobs = set(threading.enumerate()), set(), weakref.WeakSet()
+
+        def handler(held):
+            threads.update(set(threading.enumerate()) - before)
+            jobs.add(held.lost)
+            if held.name == "29":
+                gc.collect()
+            return len(jobs)
+
+        add(*map(str, range(10, 30)))
+        self.work(handler, limit=3600)
+        self.assertLess(len(threads), 10)
+        self.assertLess(result("29"), 10)
+        self.assertEqual([each.name for each in threads if each.is_alive()], [])
 
     def test_stuck_threads_are_reported_and_give_up_their_slots(self):
         add("hang/1", "hang/2", "sound")

@@ -1,32 +1,11 @@
-"""The flag that wakes a worker's thread, and the events that set it."""
+"""The events that wake a worker's thread."""
 
 import asyncio
-import threading
-import unittest
 from unittest import mock
 
 from leasekit import add, coroutines, result
-from leasekit.worker.wakeup import Wakeup
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
-
-
-class WakeupTest(unittest.TestCase):
-    def test_wait_times_out_if_the_flag_was_not_set(self):
-        self.assertFalse(Wakeup().wait(0.001))
-
-    def test_repeated_sets_end_one_later_wait(self):
-        wakeup = Wakeup()
-        wakeup.set()
-        wakeup.set()
-        self.assertEqual([wakeup.wait(0), wakeup.wait(0)], [True, False])
-
-    def test_another_thread_ends_a_wait(self):
-        wakeup = Wakeup()
-        setter = threading.Timer(0.01, wakeup.set)
-        setter.start()
-        self.addCleanup(setter.join)
-        self.assertTrue(wakeup.wait(TIMEOUT_SECONDS))
 
 
 class WorkerWakeupTest(QueueTestCase):

@@ -1,4 +1,4 @@
-"""Wake a worker's thread from another thread."""
+"""Wake one thread from another."""
 
 from __future__ import annotations
 

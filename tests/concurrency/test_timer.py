@@ -1,0 +1,68 @@
+"""The timer that a worker's time limits share."""
+
+import os
+import threading
+import time
+import unittest
+import weakref
+from unittest import mock
+
+from leasekit.concurrency.timer import SharedTimer
+from tests.support.forks import error_in_forked_child
+from tests.support.holds import TIMEOUT_SECONDS
+
+LONG_SECONDS = 3600
+
+
+class SharedTimerTest(unittest.TestCase):
+    def setUp(self):
+        self.timer = SharedTimer()
+        self.addCleanup(self.timer.close)
+
+    def assert_calls_after(self, seconds):
+        called, started = threading.Event(), time.perf_counter()
+        self.timer.call_later(seconds, called.set)
+        self.assertTrue(called.wait(TIMEOUT_SECONDS))
+        self.assertGreater(time.perf_counter() - started, seconds / 2)  # a clock can be coarse
+
+    def test_calls_do_not_wait_for_a_later_one_and_do_not_advance_it(self):
+        self.timer.call_later(LONG_SECONDS, later := mock.Mock())
+        self.assert_calls_after(0)
+        self.assert_calls_after(0.04)
+        later.assert_not_called()
+
+    def test_cancelled_call_is_freed_before_its_deadline(self):
+        event = threading.Event()
+        freed = threading.Event()
+        weakref.finalize(event, freed.set)
+        self.timer.call_later(LONG_SECONDS, event.set)
+        self.assert_calls_after(0)
+        self.timer.cancel(event.set)
+        del event
+        self.assertTrue(freed.wait(TIMEOUT_SECONDS))
+
+    def test_exception_of_a_call_is_reported_and_spares_the_others(self):
+        with mock.patch("sys.excepthook") as excepthook:
+            self.timer.call_later(0, lambda: 1 / 0)
+            self.assert_calls_after(0)
+        self.assertIs(excepthook.call_args.args[0], ZeroDivisionError)
+
+    def test_timer_works_after_an_interrupted_start(self):
+        with mock.patch("threading.Thread.start", side_effect=KeyboardInterrupt):
+            self.assertRaises(KeyboardInterrupt, self.timer.call_later, LONG_SECONDS, print)
+        self.assert_calls_after(0)
+
+    def test_timer_works_while_a_test_freezes_time(self):
+        with mock.patch("time.monotonic", return_value=0):
+            self.assert_calls_after(0.04)
+
+    @unittest.skipUnless(hasattr(os, "fork"), "it requires fork")
+    def test_timer_works_in_both_processes_after_a_fork(self):
+        def use_and_close():
+            self.assert_calls_after(0)
+            self.assert_calls_after(0)
+            self.timer.close()
+
+        self.assert_calls_after(0)
+        self.assertEqual(error_in_forked_child(use_and_close), "")
+        use_and_close()
