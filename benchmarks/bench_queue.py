@@ -82,6 +82,7 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
 }
 FULL: Final = QueueSettings(
     rounds=5,
+    limit_rounds=31,
     throughput_jobs=1_000,
     scaling_jobs=400,
     latency_samples=41,
@@ -97,6 +98,7 @@ FULL: Final = QueueSettings(
 )
 QUICK: Final = QueueSettings(
     rounds=1,
+    limit_rounds=1,
     throughput_jobs=30,
     scaling_jobs=20,
     latency_samples=1,

@@ -15,6 +15,7 @@ class QueueSettings(NamedTuple):
     """The size of a benchmark run."""
 
     rounds: int
+    limit_rounds: int  # many, because the difference is small
     throughput_jobs: int
     scaling_jobs: int
     latency_samples: int  # per worker
@@ -24,7 +25,7 @@ class QueueSettings(NamedTuple):
     effect_counts: tuple[int, int]  # in one job; the baseline first
     history_rounds: int
     history_sizes: tuple[int, int]  # events; the baseline first
-    peer_rounds: int  # against pgqueuer and DBOS, and for `limit`
+    peer_rounds: int  # against pgqueuer and DBOS
     steps: int  # effects, transactions or single adds in each of those rounds
     idle_load_seconds: float
 

@@ -82,16 +82,16 @@ def measure_limit(settings: QueueSettings) -> None:
     """Measure the same path with and without a `limit` that no job reaches."""
     for name, databases in ("SQLite", sqlite_databases), ("PostgreSQL", postgres_databases):
         with skip_if_unavailable(f"limit on {name}"), databases() as new_database:
-            print(f"limit: {settings.throughput_jobs} jobs on {name}")
+            print(f"limit: {settings.scaling_jobs} jobs on {name}")
             _compare_limits(new_database, settings)
 
 
 def _compare_limits(new_database: DatabaseFactory, settings: QueueSettings) -> None:
     def measure(limit: float | None) -> Times:
-        return _run_leasekit(new_database().address, settings.throughput_jobs, limit)
+        return _run_leasekit(new_database().address, settings.scaling_jobs, limit)
 
     candidates = {"without": partial(measure, None), "with": partial(measure, LIMIT_SECONDS)}
-    rounds = alternate(candidates, settings.peer_rounds)
+    rounds = alternate(candidates, settings.limit_rounds)
     for step in "work", "total":
         seconds = {name: [getattr(each, step) for each in rounds[name]] for name in candidates}
         print_result(f"{step}: rate with / without", ratios(seconds["without"], seconds["with"]))
