@@ -152,12 +152,12 @@ def _parse_steps(rows: Iterable[Row]) -> tuple[StepStatus, ...]:
     for step, fence, *columns in rows:
         effect = parse_effect(columns)
         statuses[step], bound[step] = _describe_step(step, fence, effect), effect.as_bound_step()
-    starts = StepOrder(bound)
+    step_order = StepOrder(bound)
     replies = sorted((each.order(), step) for step, each in bound.items() if each.has_reply())
     for _, step in replies:
         statuses[step].reply = True
     for _, step in replies[-MAX_DISCARDABLE:]:
-        statuses[step].discardable = starts.find_later(bound[step]) is None
+        statuses[step].discardable = step_order.find_later(bound[step]) is None
     return tuple(statuses.values())
 
 
