@@ -22,8 +22,9 @@ def start_with_signals_blocked(thread: threading.Thread) -> None:
     if os.name != "posix" or are_threads_greenlets():
         thread.start()
         return
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _all_signals())
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     try:
+        signal.pthread_sigmask(signal.SIG_BLOCK, _all_signals())  # can raise a pending interrupt
         thread.start()
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)

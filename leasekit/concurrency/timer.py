@@ -13,17 +13,23 @@ from typing import Final
 from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.concurrency.wakeup import Wakeup
 
-JOIN_SECONDS: Final = 1.0  # a callback can block on a lock that a Ctrl-C has left locked
+MAX_WAIT_SECONDS: Final = 3600  # eventlet cannot wait for `threading.TIMEOUT_MAX`
+JOIN_SECONDS: Final = 1  # a daemon thread can hang while Python exits
+
+
+def _now(fallback: Callable[[], float] = time.monotonic) -> float:
+    """Read the clock of `time.monotonic` directly, because a user's test can freeze that one."""
+    if sys.platform == "win32":
+        return fallback()
+    return time.clock_gettime(getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
 
 
 class SharedTimer:
-    """Calls functions on its own thread, so that they run even while a renewal is blocked.
+    """Waits on its own thread, so that a limit applies even while a renewal is blocked.
 
     One thread at a time can schedule calls, and any can cancel them. No method holds a lock, which
     an interrupt or a fork could leave locked.
     """
-
-    _clock = staticmethod(time.monotonic)  # the real one, even while a user's test freezes time
 
     def __init__(self) -> None:
         self._deadlines: dict[Callable[[], object], float] = {}
@@ -34,8 +40,8 @@ class SharedTimer:
         self._is_closed = False
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
-        """Schedule a call, which must not block."""
-        self._deadlines[callback] = self._latest_deadline = deadline = self._clock() + seconds
+        """Schedule a call. Once it is due, it gets a thread, so that it delays no other."""
+        self._deadlines[callback] = self._latest_deadline = deadline = _now() + seconds
         if not (self._thread and self._thread.is_alive()):  # also after a failed start or a fork
             self._thread = threading.Thread(target=self._run, name="leasekit-timer", daemon=True)
             start_with_signals_blocked(self._thread)
@@ -57,17 +63,17 @@ class SharedTimer:
     def _run(self) -> None:
         while not self._is_closed:
             self._wake_at = math.inf  # so that a call which this pass misses ends the next wait
-            now = self._clock()
+            now = _now()
             self._call_due(now)
             # Without this, an idle timer would have to be woken for each short job.
             idle_until = self._latest_deadline if self._latest_deadline > now else math.inf
             self._wake_at = min(self._deadlines.copy().values(), default=idle_until)
-            self._wakeup.wait(min(max(self._wake_at - self._clock(), 0), threading.TIMEOUT_MAX))
+            self._wakeup.wait(min(max(self._wake_at - _now(), 0), MAX_WAIT_SECONDS))
 
     def _call_due(self, now: float) -> None:
         for callback, deadline in self._deadlines.copy().items():
             if deadline <= now and self._deadlines.pop(callback, None) is not None:
                 try:
+                    threading.Thread(target=callback, name="leasekit-limit", daemon=True).start()
+                except RuntimeError:  # the process cannot start more threads
                     callback()
-                except Exception as error:  # the other limits must still apply
-                    sys.excepthook(type(error), error, error.__traceback__)

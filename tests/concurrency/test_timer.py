@@ -1,6 +1,8 @@
 """The timer that a worker's time limits share."""
 
 import os
+import queue
+import signal
 import threading
 import time
 import unittest
@@ -8,6 +10,7 @@ import weakref
 from unittest import mock
 
 from leasekit.concurrency.timer import SharedTimer
+from leasekit.concurrency.wakeup import Wakeup
 from tests.support.forks import error_in_forked_child
 from tests.support.holds import TIMEOUT_SECONDS
 
@@ -41,11 +44,36 @@ class SharedTimerTest(unittest.TestCase):
         del event
         self.assertTrue(freed.wait(TIMEOUT_SECONDS))
 
-    def test_exception_of_a_call_is_reported_and_spares_the_others(self):
-        with mock.patch("sys.excepthook") as excepthook:
-            self.timer.call_later(0, lambda: 1 / 0)
+    def test_call_that_blocks_delays_no_other(self):
+        unblock = threading.Event()
+        self.addCleanup(unblock.set)
+        self.timer.call_later(0, unblock.wait)
+        self.assert_calls_after(0)
+
+    def test_call_is_made_although_no_thread_can_start(self):
+        self.assert_calls_after(0)
+        with mock.patch("threading.Thread.start", side_effect=RuntimeError):
             self.assert_calls_after(0)
-        self.assertIs(excepthook.call_args.args[0], ZeroDivisionError)
+
+    def test_wait_fits_the_timeout_of_poll(self):
+        timeouts = queue.Queue()
+        with mock.patch.object(Wakeup, "wait", side_effect=timeouts.put):
+            self.timer.call_later(1e300, print)
+            self.assertLess(1000 * timeouts.get(timeout=TIMEOUT_SECONDS), 2**31)
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_interrupt_during_the_start_leaves_no_signal_blocked(self):
+        def set_mask_then_interrupt(how, signals):
+            previous = set_mask(how, signals)
+            if how == signal.SIG_BLOCK and signals:
+                raise KeyboardInterrupt
+            return previous
+
+        set_mask = signal.pthread_sigmask
+        before = set_mask(signal.SIG_BLOCK, ())
+        with mock.patch("signal.pthread_sigmask", set_mask_then_interrupt):
+            self.assertRaises(KeyboardInterrupt, self.timer.call_later, LONG_SECONDS, print)
+        self.assertEqual(set_mask(signal.SIG_SETMASK, before), before)
 
     def test_timer_works_after_an_interrupted_start(self):
         with mock.patch("threading.Thread.start", side_effect=KeyboardInterrupt):

@@ -125,7 +125,7 @@ async def coroutine(held):
 
 
 def run(executor, queue, options):
-    time.monotonic = timer.SharedTimer._clock = ScriptedClock()
+    time.monotonic = timer._now = ScriptedClock()
     timer.Wakeup = PollingWakeup
     options = {**json.loads(options), "queue": queue}
     options["concurrency"] = 1 if executor == "inline" else SLOTS
