@@ -216,7 +216,7 @@ class CheckResultsTest(unittest.TestCase):
     def test_skipped_parts_are_listed_and_not_compared(self) -> None:
         scenarios_only = {"scenarios": self.actual["scenarios"]}
         skipped = ("guarantees", "restores")
-        output = ["REPRODUCED: archive (in part; skipped: guarantees, restores)"]
+        output = ["REPRODUCED: archive (all 16 scenarios match; skipped: guarantees, restores)"]
         self.assertEqual(
             self.check(self.actual, actual=scenarios_only, skipped=skipped), (0, output)
         )
@@ -234,7 +234,8 @@ class CheckResultsTest(unittest.TestCase):
         scenarios_only["scenarios"] = copy.deepcopy(scenarios_only["scenarios"])
         del scenarios_only["scenarios"]["every_pause"]["guarded before claim"]
         self.assertEqual(
-            self.check(self.actual, actual=scenarios_only, skipped=(*skipped, variant))[0], 0
+            self.check(self.actual, actual=scenarios_only, skipped=(*skipped, variant)),
+            (0, [f"REPRODUCED: archive (in part; skipped: guarantees, restores, {variant})"]),
         )
 
     @slow

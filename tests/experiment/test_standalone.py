@@ -118,14 +118,15 @@ class StandaloneScriptsTest(unittest.TestCase):
         )
         self.assertEqual((completed.returncode, completed.stderr), (0, ""), completed.stdout)
         output = completed.stdout.splitlines()
-        reason = "the model checker needs the experiment/ directory"
-        self.assertIn(f"skipped: guarantees, restores ({reason})", output)
+        reason = "the model checker needs the full checkout"
+        self.assertIn(f"skipped: the check of every interleaving ({reason})", output)
         stored_reason = "all orders are tried by experiment/, which isn't here"
         skipped = dict.fromkeys(PLATFORM_SKIPS, "Windows replaces no open file")
         skipped |= dict.fromkeys(("guarantees", "restores"), stored_reason)
-        self.assertEqual(
-            output[-1], f"REPRODUCED: results.json (in part; skipped: {', '.join(skipped)})"
-        )
+        scope = f"all 16 scenarios match; {reason}"
+        if PLATFORM_SKIPS:
+            scope = f"in part; {reason}; skipped: scenarios.replaced"
+        self.assertEqual(output[-1], f"REPRODUCED: results.json ({scope})")
         self.assertEqual(
             re.findall(r'write "\w+" epoch \d: (\w+)', completed.stdout),
             [*("written", "written"), *("written", "stale"), *("written", "written", "stale")],
