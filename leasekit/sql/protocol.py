@@ -132,8 +132,13 @@ async def _admit(
     name = gate.client.lease.resource
 
     may_wait_for_itself = state.list_open(besides=(await adapter.describe_connection()).identity)
-    with nullcontext() if may_wait_for_itself else gate.lock_waits.waiting():
-        locked = await lock_fence(adapter, gate, enclosing)
+    try:
+        with nullcontext() if may_wait_for_itself else gate.lock_waits.waiting():
+            locked = await lock_fence(adapter, gate, enclosing)
+    except Exception:
+        if adapter.engine == "sqlite":  # in the lease database, creating the table would not help
+            _refuse_lease_database(await waiting.find_sqlite_file(adapter), gate.session.backend)
+        raise
     token, location, transaction_id, *settings = locked.row
     connection = await adapter.describe_connection()
     if not connection.is_in_transaction:
@@ -219,7 +224,7 @@ def _refuse_lease_database(file: str, backend: Backend) -> None:
                 f"cannot fence {file!r}: it is the lease database, so a long transaction would "
                 "block its own lease renewal; use separate files, or write with LeaseTable.guard "
                 "or FencedSink.transaction"
-            )
+            ) from None
 
 
 def _is_uncommitted(file: str, operation_id: str) -> bool:

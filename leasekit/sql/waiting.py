@@ -145,15 +145,21 @@ class ServerLock:
             get_logger().warning("%r is waiting for its fence: %s", name, blockage.detail)
 
 
+async def find_sqlite_file(adapter: Adapter) -> str:
+    """Return the connection's file, or "" if it has none or is unusable. This takes no lock."""
+    with suppress(Exception):
+        return os.fsdecode((await adapter.execute(statements.LIST_FILES, {}))[0][2])
+    return ""
+
+
 async def explain_locked_file(
     adapter: Adapter, gate: WriteGate, error: Exception, enclosing: Sequence[FencedTransaction]
 ) -> None:
     """Mark such an error, unless the holder is known to have that lock itself."""
     if gate.calls.is_from_lease(error):
         return
-    file, others = "", []
+    file, others = await find_sqlite_file(adapter), []
     with suppress(Exception):
-        file = os.fsdecode((await adapter.execute(statements.LIST_FILES, {}))[0][2])
         others = state_of(gate).list_open(besides=(await adapter.describe_connection()).identity)
     # A connection can be in a later transaction than the fenced one, so also ask the kernel.
     pid = find_lock_holder(file)

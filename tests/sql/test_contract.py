@@ -271,13 +271,15 @@ class SQLiteTest(SqlTestCase):
         self.assertEqual(self.app.call("prune", before=0), 1)
         self.assertEqual((connection.row_factory, connection.text_factory), (row_factory, bytes))
 
-    def test_lease_database_is_refused(self):
+    def test_lease_database_is_refused_with_and_without_the_tables(self):
         with self.hold() as held:
             app = Application(self.connect_sqlite(self.folder / "." / self.db.name))
-            app.call("create_tables")
-            with self.assertRaisesRegex(ValueError, "guard"):
-                app.call("fence", held)
-            self.assertFalse(app.connection.in_transaction)
+            for _ in range(2):
+                for function in "fence", "seal":
+                    with self.assertRaisesRegex(ValueError, "guard"):
+                        app.call(function, held)
+                    self.assertFalse(app.connection.in_transaction)
+                app.call("create_tables")
 
     def test_fenced_transaction_blocks_the_successor(self):
         impatient = self.connect(timeout=0)
