@@ -4,6 +4,7 @@ import os
 import sqlite3
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import TimeoutError as FutureTimeoutError
 from contextlib import closing
@@ -84,6 +85,13 @@ class AcquisitionTest(HoldTestCase):
             with clock_ahead(hours=1), hold("job") as held, FencedSink(self.db) as sink:
                 self.assertEqual(sink.write("job", stale.epoch, "old"), "stale")
                 self.assertEqual(sink.write("job", held.epoch, "new"), "written")
+
+    def test_clock_that_the_error_for_a_float_suggests_excludes_a_hold(self):
+        with LeaseTable(self.db) as leases:
+            with self.assertRaisesRegex(TypeError, r"time\.time_ns\(\) // 1_000_000"):
+                leases.claim("job", "A", now=time.time(), ttl=60)
+            leases.claim("job", "A", now=time.time_ns() // 1_000_000, ttl=60_000)
+        self.assertRaises(Taken, run_empty_block, hold("job"))
 
     def test_largest_deadline_is_reported_as_year_9999(self):
         with LeaseTable(self.db) as leases:
