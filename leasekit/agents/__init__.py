@@ -94,7 +94,7 @@ def tool(
 
     Each call belongs to the work that `current` returns. Outside any, it raises and logs the same
     `RuntimeError`, and the function is not called. If one job calls two different functions of the
-    same name, a `ValueError` decides its attempt.
+    same name, a `ValueError` fails the attempt even if it is caught.
 
     Args:
         once_per: The parameters whose values tell one intended call from another.

@@ -34,7 +34,7 @@ POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
 MAX_WAIT_TTLS: Final = 10  # for a call that keeps starting nested ones
 ORIGIN_ATTRIBUTE: Final = "_leases_origin"  # of an exception
 CONTEXT_WARNING: Final = (
-    "%s has decided its attempt on a thread without its caller's context; if an enclosing call "
+    "%s has failed its attempt on a thread without its caller's context; if an enclosing call "
     "catches that, the next attempt can skip it, so submit contextvars.copy_context().run"
 )
 

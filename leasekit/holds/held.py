@@ -189,13 +189,13 @@ class Held(_HeldFields):
         raises `ToolConflict`.
 
         The function returns JSON, or a value that its return annotation can rebuild from JSON, such
-        as a dataclass or a pydantic model. An annotation that cannot work, or an argument that
+        as a dataclass or a pydantic object. An annotation that cannot work, or an argument that
         cannot be compared, raises `TypeError` before the call.
 
-        That error, `Retry`, `GiveUp`, a conflict, an unknown outcome, a missing result, a lost
-        lease and an error of the lease database *decide* the work: it ends with that exception even
-        if a framework catches it. Every later tool, effect and checkpoint raises it too, except
-        inside another call that is already running.
+        That error fails the attempt even if it is caught. So do `GiveUp`, a conflict, an unknown
+        outcome, a missing result, a lost lease and an error of the lease database, and a caught
+        `Retry` still requeues the job. Every later tool, effect and checkpoint raises the same
+        exception, except inside another call that is already running.
 
         A coroutine function runs in a task of its own. Once it has started, cancelling its caller
         does not cancel it, and the work waits for it as for any effect.
@@ -210,7 +210,7 @@ class Held(_HeldFields):
                 nothing. The step can then be called again, with any arguments. Any other exception
                 leaves the outcome unknown, even `Retry`, and so does one from a nested call.
             check: As for `effect`. It receives only the key.
-            repeat: As for `effect`. An ordinary exception then decides nothing.
+            repeat: As for `effect`. The caller can then catch an ordinary exception and continue.
 
         Returns:
             The decorator.

@@ -33,7 +33,7 @@ def turn(
 
     Use `async with` for an asynchronous saver. Entering it records the job as the turn's owner. The
     next turn begins once that job is done, given up or cancelled. The checkpointer is `fenced` by a
-    lease named `thread_id`, and obeys what the job's tools decide.
+    lease named `thread_id`, and writes nothing once a tool has failed the attempt.
 
     Args:
         saver: As for `fenced`. The table `leases_turn` is created in its database.
@@ -64,7 +64,7 @@ def fenced(saver: BaseCheckpointSaver[str], held: Held) -> BaseCheckpointSaver[s
 
     Before its first read or write, it calls `leasekit.sql.create_tables` and `leasekit.sql.seal`.
     Those calls and every write can raise the exceptions of `leasekit.sql.fence`. Once a tool has
-    decided the work, a write raises that exception instead. If the graph runs inside a fenced
+    failed the attempt, a write raises that exception instead. If the graph runs inside a fenced
     transaction of `held` on the same database, a write raises `RuntimeError`.
 
     The fence is that of `held.name`, so all who write one LangGraph thread must hold the same name.

@@ -308,9 +308,9 @@ def _check_is_stable(tool: str, name: str, value: object, started_at: float) -> 
                 "in once_per, such as an ID, and leave that field out of the tool's arguments"
             )
         warn_once(
-            "the argument %r of the tool %s is in once_per, but has a model or a dataclass: a new "
-            "field or a generated value would stop unfinished jobs, or repeat calls; prefer plain "
-            "values, such as an ID",
+            "the argument %r of the tool %s is in once_per, but has a pydantic object or a "
+            "dataclass: a new field or a generated value would stop unfinished jobs, or repeat "
+            "calls; prefer plain values, such as an ID",
             name,
             tool,
         )

@@ -61,7 +61,7 @@ class AnnotatedResultType(ResultType):
             raise TypeError(
                 f"{name} was not called, because a result of type {self._name_kind()} cannot be "
                 "stored and replayed; wrap an inner function that acts and returns JSON, a "
-                "dataclass or a pydantic model, and build the result outside it"
+                "dataclass or a pydantic object, and build the result outside it"
             )
 
     def store(self, value: object) -> JobResult:

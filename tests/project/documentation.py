@@ -1,5 +1,6 @@
 """Helpers that extract the examples from a Markdown page and run them."""
 
+import doctest
 import os
 import re
 import sqlite3
@@ -8,6 +9,9 @@ import unittest
 
 from leasekit.sql.adapters.base import MIN_SQLITE_VERSION
 from tests.support.commands import ROOT, CommandTest
+
+# Their sessions need a framework, so tests/integration/agents/test_guides.py runs them.
+AGENT_GUIDES = ROOT / "docs/guides/agents.md", ROOT / "docs/guides/agent-approvals.md"
 
 requires_leasekit_sql = unittest.skipIf(
     sqlite3.sqlite_version_info < MIN_SQLITE_VERSION, "SQLite is too old for leasekit.sql"
@@ -30,6 +34,20 @@ def blocks_by_heading(page, language):
     return blocks
 
 
+def run_block(page, heading, **names):
+    """Run the Python block of one section with these globals, and return its globals."""
+    exec(blocks_by_heading(page, "python")[heading], names)
+    return names
+
+
+def apply_diff(diff, text):
+    lines = diff.splitlines(keepends=True)
+    old = "".join(line[1:] for line in lines if not line.startswith("+"))
+    new = "".join(line[1:] for line in lines if not line.startswith("-"))
+    before, after = text.split(old)
+    return before + new + after
+
+
 class ExampleTest(CommandTest):
     """Run examples in an empty directory, with LEASES_DB set and `leases` on the PATH."""
 
@@ -37,10 +55,13 @@ class ExampleTest(CommandTest):
 
     def setUp(self):
         super().setUp()
-        command = self.folder / "leases"
-        command.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m leasekit "$@"\n')
-        command.chmod(0o755)
+        self.add_command("leases", f'"{sys.executable}" -m leasekit')
         self.environment["PATH"] = f"{self.folder}{os.pathsep}{self.environment['PATH']}"
+
+    def add_command(self, name, program):
+        command = self.folder / name
+        command.write_text(f'#!/bin/sh\nexec {program} "$@"\n')
+        command.chmod(0o755)
 
     def shell(self, script):
         """Run a script, and return its standard output and error together."""
@@ -56,3 +77,24 @@ class ExampleTest(CommandTest):
         (self.folder / "program.py").write_text(source, encoding="utf-8")
         expected = "".join(re.findall(r"# prints: (.*\n)", source))
         self.assertEqual(self.leases("program.py", program=(sys.executable,)), (0, expected, ""))
+
+    def check_session(self, session):
+        """Assert that a session prints what it shows, where `...` matches any text."""
+        actual, documented = self.run_session(f"$ set -m\n{session}")  # job control, for `fg`
+        if not doctest.OutputChecker().check_output(documented, actual, doctest.ELLIPSIS):
+            self.assertEqual(actual, documented)
+
+    def follow_page(self, page):
+        """Save a page's programs, apply its diffs and check its sessions, as a reader does."""
+        self.add_command("python3", f'"{sys.executable}"')
+        self.environment |= {"LC_ALL": "C", "PYTHONUNBUFFERED": "1"}
+        text = (ROOT / page).read_text("utf-8")
+        for prose, language, block in re.findall(r"(?s)(.*?)```(\w+)\n(.*?)```", text):
+            if language == "console":
+                self.check_session(block)
+            elif language in ("python", "diff"):
+                (name,) = re.findall(r"`(\w+\.py)`", prose)
+                file = self.folder / name
+                file.write_text(
+                    apply_diff(block, file.read_text()) if language == "diff" else block
+                )

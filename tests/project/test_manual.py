@@ -9,13 +9,11 @@ import sys
 import unittest
 
 import leases
-from leasekit import Retry, cancel, hold, status
-from leasekit.agents import tool
-from leasekit.testing import run_job
+from leasekit import cancel, hold, status
 from leases import Fenced, FencedSink
 from tests.project.documentation import (
+    AGENT_GUIDES,
     ExampleTest,
-    blocks_by_heading,
     code_blocks,
     requires_leasekit_sql,
 )
@@ -74,19 +72,8 @@ class PythonExamplesTest(ExampleTest):
         self.check_page("docs/operations/monitoring.md")
 
     @slow
-    def test_agents_guide(self):
-        """`tests/integration/agents/` runs the parts that need a framework."""
-        blocks = blocks_by_heading("docs/guides/agents.md", "python")
-        self.check_program(blocks["Wrap the tools"])
-
-        def handler(held):
-            names = {"tool": tool, "Retry": Retry, "is_approved": lambda *_: held.epoch > 1}
-            names["pay"] = lambda order, amount, idempotency_key: amount
-            exec(blocks["Wait for an approval"], names)
-            return names["refund"]("A-1", 110)
-
-        self.assertRaises(Retry, run_job, handler, db=self.db)
-        self.assertEqual(run_job(handler, db=self.db), 110)
+    def test_tools_reference(self):
+        self.check_program("\n".join(code_blocks("docs/reference/tools.md", "python")))
 
     @slow
     def test_replay_guide(self):
@@ -123,7 +110,7 @@ class ShellExamplesTest(ExampleTest):
     def test_every_console_session_prints_the_documented_output(self):
         pages = [page for page in sorted(ROOT.glob("docs/*/*.md")) if code_blocks(page, "console")]
         self.assertGreaterEqual(len(pages), 5)
-        for page in pages:
+        for page in sorted({*pages} - {*AGENT_GUIDES}):
             self.setUp()  # each page starts with an empty directory and database
             for session in code_blocks(page, "console"):
                 with self.subTest(page.name, session=session):
@@ -163,9 +150,19 @@ class ShellExamplesTest(ExampleTest):
         self.assertEqual(worker.wait(30), -signal.SIGTERM)  # a clean exit for systemd
         self.assertEqual(status("a", db=self.db).jobs[0].state, "done")
 
+    def test_crontab_entries_stop_a_hung_run_and_publish_the_next(self):
+        crontabs = "".join(code_blocks("docs/guides/commands.md", "text"))
+        fixed_name, dated_name = re.findall(r"leases run .*", crontabs.replace(r"\%", "%"))
+        for entry in fixed_name, dated_name:
+            command = entry.replace("/srv/", "")
+            self.add_command("make-report", "sh -c 'exec sleep 60'")
+            self.assertRegex(self.shell(f"{command.replace('4m', '0.2s')}; echo $?"), r"124\n\Z")
+            self.add_command("make-report", "touch")
+            self.assertEqual(self.shell(f"{command} && rm report.md"), "")
+
     @unittest.skipUnless(sys.platform == "linux", "it requires GNU date")
     def test_crontab_names_stay_distinct_when_daylight_saving_ends(self):
-        (crontab,) = code_blocks("docs/guides/commands.md", "text")
+        _, crontab = code_blocks("docs/guides/commands.md", "text")
         (date,) = re.findall(r"\$\((date .*?)\)", crontab)
         self.environment["TZ"] = "CET-1CEST,M3.5.0,M10.5.0/3"
         times = "2026-10-25T00:30", "2026-10-25T01:30"  # both are 02:30 local time

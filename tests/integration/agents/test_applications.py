@@ -3,7 +3,6 @@
 import asyncio
 import sys
 import threading
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,7 +18,6 @@ from langchain_openai import ChatOpenAI
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
 from mcp.server.mcpserver import MCPServer
-from mcp.types import CallToolResult
 from openai import AsyncOpenAI, BadRequestError
 from pydantic import TypeAdapter
 from pydantic_ai.mcp import MCPToolset
@@ -33,7 +31,7 @@ from leasekit.langgraph import fenced, turn
 from tests.integration.agents import workers
 from tests.integration.agents.applications import SDK, ApplicationTestCase
 from tests.integration.support.backend import PostgresMixin
-from tests.project.documentation import blocks_by_heading
+from tests.project.documentation import blocks_by_heading, run_block
 from tests.support.releases import extract_release
 
 MAIL_SERVER = Path(__file__).with_name("mail_server.py")
@@ -112,8 +110,7 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         self.assert_reports(self.run_job(run), 1)
 
     def test_mcp_server_acts_once_and_its_error_is_no_success(self):
-        names = {"CallToolResult": CallToolResult, "MCPServerStdio": MCPServerStdio}
-        guide = workers.run_guide("Wrap an MCP server's tools", tool=tool, partial=partial, **names)
+        guide = run_block("docs/guides/agent-mcp.md", "Wrap an MCP server's tools")
         arguments = [str(MAIL_SERVER), str(self.file)]
 
         async def run(held, **options):
@@ -150,13 +147,11 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         self.run_job(lambda _: run(partial(tool, repeat=True), from_global), name="repeatable")
 
     def test_time_in_the_instructions_is_recorded(self):
-        guide = workers.run_guide("Record the model's calls", tool=tool, datetime=datetime)
+        guide = run_block("docs/reference/tools.md", "Record a value that varies", tool=tool)
 
         async def run(held):
             tools = [agents.function_tool(self.send_email)]
-            agent = self.openai_agent(
-                tools=tools, instructions=lambda c, a: guide["instructions"]()
-            )
+            agent = self.openai_agent(tools=tools, instructions=guide["instructions"])
             return (await agents.Runner.run(agent, "ada")).final_output
 
         self.assert_reports(self.run_twice(run), 1)

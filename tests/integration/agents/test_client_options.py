@@ -113,7 +113,10 @@ class NormalizeTest(RecordingTestCase):
     def setUp(self):
         super().setUp()
         names = {"async_http_client": async_http_client}
-        exec(blocks_by_heading("docs/guides/agents.md", "python")["Say what may differ"], names)
+        exec(
+            blocks_by_heading("docs/guides/agent-providers.md", "python")["Say what may differ"],
+            names,
+        )
         self.without_ids = names["without_ids"]
 
     def send(self, messages, query="", **options):

@@ -19,12 +19,12 @@ from leasekit.agents import async_http_client, http_client, tool
 from leasekit.testing import Violation, check_replay
 from tests.integration.agents.protocols import format_event, new_id, render
 from tests.integration.support.backend import PostgresMixin
-from tests.project.documentation import blocks_by_heading
+from tests.project.documentation import run_block
 from tests.support.core import PROJECT_ROOT
 from tests.support.holds import HoldTestCase
 from tests.support.supervisor import Supervisor, WorkerProcess
 
-GUIDE = "docs/guides/agents.md"
+GUIDE = "docs/guides/agent-providers.md"
 MESSAGES = [{"role": "user", "content": "Settle order 7."}]
 TIMEOUT_SECONDS = 90
 
@@ -33,11 +33,6 @@ def run_table_row(sdk, **names):
     text = (PROJECT_ROOT / GUIDE).read_text(encoding="utf-8")
     code = re.search(rf"^\| {sdk} \| `(.*?)`", text, re.MULTILINE)[1]
     return eval(code, {"http_client": http_client, "httpx": httpx, **names})
-
-
-def run_guide(heading, **names):
-    exec(blocks_by_heading(GUIDE, "python")[heading], names)
-    return names
 
 
 class Provider(BaseHTTPRequestHandler):
@@ -146,7 +141,9 @@ class GuideTest(ProviderTestCase):
         self.assert_replays(lambda: litellm.completion("openai/m", MESSAGES, **options).choices)
 
     def test_sdk_without_a_recording_client(self):
-        names = run_guide("Record another provider", tool=tool, client=ollama.Client(), model="m")
+        names = run_block(
+            GUIDE, "Record a call without the client", tool=tool, client=ollama.Client(), model="m"
+        )
         self.assert_replays(lambda: names["ask"](MESSAGES))
 
     def test_ids_that_langchain_generates_are_removed(self):
@@ -168,7 +165,7 @@ class GuideTest(ProviderTestCase):
             return other.invoke([*MESSAGES, call, output]).text
 
         self.assertRaisesRegex(Violation, "tool_call_id", check_replay, lambda held: ask(None))
-        names = run_guide("Say what may differ", async_http_client=async_http_client)
+        names = run_block(GUIDE, "Say what may differ", async_http_client=async_http_client)
         self.assert_replays(lambda: ask(names["without_ids"]), request_count=2)
 
 

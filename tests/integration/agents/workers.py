@@ -28,9 +28,7 @@ from pydantic_ai.providers.openai import OpenAIProvider
 from leasekit import NotPerformed, Retry, coroutines, work
 from leasekit.agents import async_http_client, current, http_client, tool
 from leasekit.langgraph import turn
-from tests.project.documentation import blocks_by_heading
 
-GUIDE = blocks_by_heading("docs/guides/agents.md", "python")
 QUESTION = "Refund both customers"
 
 
@@ -41,11 +39,6 @@ def run_worker(handler, environment, options):
         asyncio.run(coroutines.work(handler, **options))
     else:
         work(handler, **options)
-
-
-def run_guide(heading, **names):
-    exec(GUIDE[heading], names)
-    return names
 
 
 def post(path, **request):
@@ -102,17 +95,11 @@ def with_langgraph(held):
     builder.add_node("tools", ToolNode([send_email], **held.payload.get("tool_options", {})))
     builder.set_entry_point("model").add_conditional_edges("model", tools_condition)
     builder.add_edge("tools", "model")
-    with open_saver(os.environ["LEASES_DB"]) as saver:
-        names = run_guide(
-            "Run a LangGraph turn",
-            turn=turn,
-            held=held,
-            builder=builder,
-            saver=saver,
-            thread_id="thread",
-            question={"messages": [("user", QUESTION)]},
-        )
-    return names["state"]["messages"][-1].text
+    question = {"messages": [("user", QUESTION)]}
+    with open_saver(os.environ["LEASES_DB"]) as saver, turn(saver, held, "thread") as this:
+        graph = builder.compile(checkpointer=this.checkpointer)
+        state = graph.invoke(None if this.has_started else question, this.config)
+    return state["messages"][-1].text
 
 
 async def with_langchain(held):
