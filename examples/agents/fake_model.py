@@ -9,8 +9,9 @@ import httpx2
 def answer(request: httpx2.Request) -> httpx2.Response:
     """Call the first tool with a random amount, and then report its output."""
     body = json.loads(request.content)
-    message: dict[str, object] = {"role": "assistant", "content": body["messages"][-1]["content"]}
-    if body["messages"][-1]["role"] != "tool":
+    latest = body["messages"][-1]
+    message: dict[str, object] = {"role": "assistant", "content": str(latest["content"])}
+    if latest["role"] != "tool":
         arguments = json.dumps({"order": "A-1", "amount": random.randrange(1000)})
         function = {"name": body["tools"][0]["function"]["name"], "arguments": arguments}
         call = {"id": f"call_{random.getrandbits(64)}", "type": "function", "function": function}
