@@ -13,6 +13,7 @@ from leasekit.concurrency.timer import SharedTimer
 from leasekit.concurrency.wakeup import Wakeup
 from tests.support.forks import error_in_forked_child
 from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.supervisor import wait_until
 
 LONG_SECONDS = 3600
 
@@ -42,7 +43,8 @@ class SharedTimerTest(unittest.TestCase):
         self.assert_calls_after(0)
         self.timer.cancel(event.set)
         del event
-        self.assertTrue(freed.wait(TIMEOUT_SECONDS))
+        # Without the GIL, an object can remain until the thread that created it runs again.
+        wait_until(freed.is_set, "the callback is freed")
 
     def test_call_that_blocks_delays_no_other(self):
         unblock = threading.Event()
