@@ -94,7 +94,7 @@ def count_pool_threads():
 class HandleTest(HandleTestCase):
     @slow
     def test_pickles_pass_between_releases(self):
-        for release in "0.21.0", "0.22.0":
+        for release in "0.21.0", "0.22.0", "0.23.0":
             data = subprocess.check_output(
                 [sys.executable, "-c", EXCHANGE_PICKLES, release],
                 input=pickle.dumps(self.handle),
@@ -104,7 +104,7 @@ class HandleTest(HandleTestCase):
             with pickle.loads(data) as old, pickle.loads(pickle.dumps(old)) as passed_on:
                 add(f"{release}/old", db=old)
                 add(f"{release}/passed on", db=passed_on)
-        self.assertEqual(len(self.names()), 8)
+        self.assertEqual(len(self.names()), 12)
 
     def test_every_function_uses_the_handle_instead_of_the_environment(self):
         def use_all(prefix, db):

@@ -21,6 +21,7 @@ RELEASES = {
     "0.20.0": "65c3b32",
     "0.21.0": "4d45111",
     "0.22.0": "1dfcb2c1",
+    "0.23.0": "14dab5e5",
 }
 LATEST_RELEASE = list(RELEASES)[-1]
 # These versions were not released, but their formats of the queue must still migrate.
