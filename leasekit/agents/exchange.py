@@ -18,7 +18,7 @@ from leasekit.effects.stored_format import Refusal
 
 _Result = TypeVar("_Result")
 
-DECODED_HEADERS: Final = "content-encoding", "content-length"  # wrong for a decoded body
+DECODED_HEADERS: Final = b"content-encoding", b"content-length"  # wrong for a decoded body
 
 
 class Exchange:
@@ -111,7 +111,8 @@ class Exchange:
         raise getattr(self._http, kind, self._http.ReadError)(message, request=self._request)
 
     def _new_response(self, status: int, content_type: str, **body: object) -> Any:
-        headers = {"content-type": content_type, "x-should-retry": "false"}
+        # The HTTP library would encode a `str` as ASCII.
+        headers = {b"content-type": content_type.encode(), b"x-should-retry": b"false"}
         response = self._http.Response(status, headers=headers, request=self._request, **body)
         response.elapsed = timedelta()
         return response
@@ -148,7 +149,7 @@ class Exchange:
 
     def _new_relayed_response(self) -> Any:
         response = self._response
-        headers = [(k, v) for k, v in response.headers.multi_items() if k not in DECODED_HEADERS]
+        headers = [(k, v) for k, v in response.headers.raw if k.lower() not in DECODED_HEADERS]
         relayed = self._http.Response(
             response.status_code,
             headers=headers,

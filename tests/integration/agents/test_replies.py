@@ -1,5 +1,6 @@
 """Which replies are recorded: by their outcome and their format."""
 
+import gzip
 import itertools
 import json
 from functools import partial
@@ -42,6 +43,35 @@ class OutcomeTest(RecordingTestCase):
         for reason in None, "length", "content_filter", "eos":
             self.assert_recorded(chat(reason=reason), True)
 
+    def test_aborted_reply_cannot_serve_both_a_job_that_acts_on_it_and_one_that_rejects_it(self):
+        """Do not make the first program act once: the second would then fail in every attempt.
+
+        Their first attempts store the same rows, so no rule can tell them apart.
+        """
+
+        def ask():
+            return self.client().post(f"{URL}/{CHAT}", json={"model": "fake"}).json()["choices"][0]
+
+        def act_then_fail(held):
+            self.pay(ask()["message"]["content"])
+            if held.attempt == 1:
+                raise OSError
+
+        def alert_then_raise(held):
+            choice = ask()
+            if choice["finish_reason"] == "abort":
+                self.pay("alert")
+                raise OSError
+            self.pay(choice["message"]["content"])
+
+        for handler, first_call in (act_then_fail, "voucher"), (alert_then_raise, "alert"):
+            self.calls.clear()
+            replies = iter([chat("voucher", "abort"), chat("refund", "stop")])
+            self.answer = lambda request, replies=replies: httpx2.Response(200, json=next(replies))
+            self.assertRaises(OSError, self.run_job, handler, name=handler.__name__)
+            self.run_job(handler, name=handler.__name__)
+            self.assertEqual(self.calls, [first_call, "refund"])
+
     def test_only_a_chat_completion_needs_choices(self):
         for reply in {"choices": None}, {"choices": []}, {"code": 500}:
             self.assert_recorded(reply, False)
@@ -65,6 +95,25 @@ class OutcomeTest(RecordingTestCase):
 
         self.answer = lambda request: httpx2.Response(200, json=chat())
         check_replay(handler)
+
+    def test_stream_keeps_headers_that_are_not_ascii(self):
+        def read_headers(held):
+            with self.client().stream("POST", f"{URL}/{CHAT}", json=request) as response:
+                self.assertEqual(response.read(), body)
+                return dict(response.headers)
+
+        request, body = {"model": "fake", "stream": True}, format_event(chat()) + DONE
+        kind = "text/event-stream; group=modèle"
+        expected = {"content-type": kind, "x-group": "modèle", "transfer-encoding": "chunked"}
+        for encoding in "latin-1", "utf-8":
+            headers = {name: value.encode(encoding) for name, value in expected.items()}
+            response = event_stream(
+                [gzip.compress(body)], **headers, **{"Content-Encoding": "gzip"}
+            )
+            self.answer = lambda request, response=response: response
+            self.assertEqual(self.attempt(read_headers, name=encoding), expected)
+            self.assertEqual(self.attempt(read_headers, name=encoding)["content-type"], kind)
+        self.assertEqual(len(self.requests), 2)
 
     def test_unknown_format_passes_with_a_warning_or_is_recorded_if_listed(self):
         bodies = UNKNOWN * 2, UNKNOWN.strip(), b"data: text\n\n", b'{"a": 1}\n{"a": 2}\n'
