@@ -50,6 +50,10 @@ INTERRUPT: Final = "__interrupt__"
 RESUME: Final = "__resume__"
 SENDS: Final = "__pregel_tasks"
 
+# The nodes that run an `error_handler`. `require` cannot see these names, so a test guards them.
+HANDLER_PREFIX: Final = "__error_handler__"  # followed by the node that has failed
+DEFAULT_HANDLER: Final = "__default_error_handler__"
+
 INPUT_TASK: Final = "00000000-0000-0000-0000-000000000000"  # which has the writes of a `Command`
 SEND_KIND: Final = "__pregel_push"
 COUNTERS: Final = "interrupt_counter", "subgraph_counter", "call_counter"  # of a scratchpad
@@ -199,7 +203,7 @@ class Task(NamedTuple):
     run: object = None  # the same object until the graph is resumed
     retry: object = None  # the same object until the node is retried, but an old LangGraph keeps it
     attempt: int | None = None  # counts those retries, only on an old LangGraph
-    can_hide_retry: bool = False  # whether the node can be retried without a change of either
+    can_hide_retry: bool = False  # whether this can be a retry that has changed neither
     answer_count: int = 0  # for its calls of `interrupt`, whether they are used or not
     used_answer_count: int = 0  # so far in this run
     has_saver: bool = False
@@ -238,12 +242,12 @@ def locate_task(gate: WriteGate, function: object) -> Task:
     return Task(
         thread=str(config.get("thread_id")) if is_fenced else "",
         names=[[name for name, _, _ in levels], sends, _list_names(getattr(task, "path", ()))],
-        supersteps=[superstep_of(each) for each in dict.fromkeys(starts)],  # a @task has none
+        supersteps=[superstep_of(each) for each in list_starts(config)],
         ids=[[digest(each) for each in pair] for pair in zip(starts, task_ids, strict=False)],
         run=getattr(task, "writes", None),
         retry=getattr(config.get(SCRATCHPAD_KEY), "interrupt_counter", None),
         attempt=attempt,
-        can_hide_retry=is_old and not attempt and _has_retry_policy(config),
+        can_hide_retry=is_old and not attempt and _may_be_retry(config),
         answer_count=_count_answers(config.get(SCRATCHPAD_KEY)),
         used_answer_count=_count_used_answers(getattr(task, "writes", ())),
         has_saver=bool(config.get(SAVER_KEY)),
@@ -264,7 +268,10 @@ def _find_send_index(graph: str, checkpoint_id: str | None, task: str) -> int | 
     return None
 
 
-def _has_retry_policy(config: Mapping[str, Any]) -> bool:
+def _may_be_retry(config: Mapping[str, Any]) -> bool:
+    """LangGraph 1.0 marks the retry of a node only as it marks a run that has resumed."""
+    if not config.get(RESUMING_KEY):
+        return False
     with suppress(AttributeError, LookupError, TypeError):
         return bool(config[CALL_KEY].args[0]().retry_policy)  # from a weak reference to the task
     return False
@@ -342,6 +349,40 @@ def has_finished(writes: Iterable[Any]) -> bool:
     if any(isinstance(each, _FailingWrite) for each in found):
         return False
     return any(each[0] not in UNFINISHED_CHANNELS for each in found)
+
+
+def list_skippable_tasks(config: Mapping[str, Any]) -> list[str]:
+    """Return the IDs of a task and those around it, if saving one lets a later run skip the task.
+
+    An error handler is nested in the task that has failed. It runs again until their superstep is
+    saved, even if both have finished.
+    """
+    task_ids: list[str] = []
+    for level in config["checkpoint_ns"].split(NESTING_MARK):
+        node, _, task_id = level.rpartition(":")
+        if node.startswith(HANDLER_PREFIX) or node == DEFAULT_HANDLER:
+            del task_ids[-1:]
+        else:
+            task_ids.append(task_id)
+    return task_ids
+
+
+def list_starts(config: Mapping[str, Any]) -> dict[str, str]:
+    """Return the namespace of each graph around a task, by the checkpoint at which it is running.
+
+    An error handler or a `@task` repeats its graph's checkpoint under the namespace of its node.
+    Any checkpoints in that namespace are those of a subgraph that the node has run.
+    """
+    namespaces: dict[str, str] = {}
+    for namespace, checkpoint_id in sorted(config.get("checkpoint_map", {}).items()):
+        namespaces.setdefault(checkpoint_id, namespace)
+    return namespaces
+
+
+def is_invalid_answer(error: object) -> bool:
+    """Return whether `interrupt` has rejected an answer, which leaves its question open."""
+    test = getattr(sys.modules.get("langgraph.errors"), "is_invalid_resume", None)
+    return bool(test and test(error))
 
 
 def is_resuming() -> bool:

@@ -171,9 +171,10 @@ class Recording:
                     self._put_back(slot._replace(reply=slot.reply._replace(epoch=INHERITED_EPOCH)))
                 else:  # the node's retry may need a better reply
                     self._put_back(slot._replace(reply=None))
-            run = self._runs[key] = _TaskRun(task, may_span_retries=task.can_hide_retry)
+            run = self._runs[key] = _TaskRun(task)
         elif run.task.attempt != task.attempt:
             self._retry_on_old_langgraph(run, task)
+        run.may_span_retries |= task.can_hide_retry
         return run
 
     def _retry_on_old_langgraph(self, run: _TaskRun, task: Task) -> None:

@@ -4,7 +4,8 @@
 
     with turn(saver, held, thread_id) as this:
         graph = builder.compile(checkpointer=this.checkpointer)
-        state = graph.invoke(None if this.has_started else question, this.config)
+        message = None if this.has_started else question
+        state = graph.invoke(message, this.config, durability="sync")
 
 LangGraph is not a dependency of this package. Install it with `langgraph-checkpoint-sqlite` or
 `langgraph-checkpoint-postgres`.

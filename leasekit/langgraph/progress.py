@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from leasekit.langgraph_internals import NESTING_MARK, has_finished
+from leasekit.langgraph_internals import has_finished, list_skippable_tasks, list_starts
 
 
 class Progress:
@@ -38,13 +38,13 @@ class Progress:
 
     def watch_task(self, config: Mapping[str, Any]) -> Callable[[], bool]:
         """Return a function that tells whether a task, or one around it, is saved as finished."""
-        thread, starts = str(config.get("thread_id")), config.get("checkpoint_map", {})
-        task_ids = [each.rpartition(":")[2] for each in config["checkpoint_ns"].split(NESTING_MARK)]
+        thread, starts = str(config.get("thread_id")), list_starts(config)
+        task_ids = list_skippable_tasks(config)
 
         def is_recorded() -> bool:
             return not self._finished_task_ids.isdisjoint(task_ids) or any(
                 self._checkpoint_ids.get((thread, namespace), "") > start  # the IDs ascend
-                for namespace, start in starts.items()
+                for start, namespace in starts.items()
             )
 
         return is_recorded

@@ -122,7 +122,7 @@ class TurnHandover:
             )
         self._operations[step].add(mark)
 
-    def collect(self, run: Run, session: Session) -> Stop:
+    def collect(self, run: Run, session: Session, *, is_answer_rejected: bool) -> Stop:
         """Return what to store for a run that has stopped."""
         steps, has_calls = self.steps.collect(session, self._gate.client.lease.resource)
         operations = {
@@ -133,5 +133,6 @@ class TurnHandover:
         superstep = run.find_superstep()
         had_calls = superstep == self.stored.superstep and self.stored.nodes
         nodes = run.list_nodes() if has_calls or had_calls or operations else []
-        dropped_by = self._turn_id if self.stored.dropped_by == self._turn_id else ""
+        follows_drop = is_answer_rejected or self.stored.dropped_by == self._turn_id
+        dropped_by = self.stored.dropped_by if follows_drop else ""
         return Stop(self._turn_id, superstep, steps, nodes, operations, dropped_by)

@@ -169,7 +169,8 @@ class TurnProgress:
             await self._driver.sleep(POLL_SECONDS)
 
     async def _hand_over(self, run: Run) -> None:
-        collect = partial(self._handover.collect, run)
+        is_rejected = self.writes.has_rejected_answer()
+        collect = partial(self._handover.collect, run, is_answer_rejected=is_rejected)
         self._handover.stored = await protocol.run_with_retries(self._driver, collect)
         await self._set_state("stopped")
 

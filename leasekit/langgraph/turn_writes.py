@@ -4,6 +4,9 @@ LangGraph stores an answer without an ID until the next checkpoint, and offers i
 failure, even to another question. A saver can keep an earlier one instead. An answer with an ID is
 stored only once a task has used it, so a failure can lose it. The row therefore has the turn's
 answers that are still unused, and a run gets those.
+
+An answer that fails its question's `response_schema` stays in the row, so that every attempt gets
+the same error. The question stays open for the next run or job.
 """
 
 from __future__ import annotations
@@ -51,6 +54,7 @@ class TurnWrites:
         self._turn_id = turn_id
         self._unused = unused  # by ID
         self._used: set[str] = set()  # by writes that may have yet to commit
+        self._rejected: set[str] = set()  # in this attempt
         self._is_resuming = False
         self._endings: set[tuple[str, Ending]] = set()  # of that run's nodes, with their supersteps
         self._given: dict[str, list[object]] = {}  # the answers that each task has used
@@ -63,8 +67,8 @@ class TurnWrites:
             self._endings.clear()
             self.run, self._is_resuming = run, run.is_resuming
             if run.has_input:
-                self._unused, self._used = run.list_answers(), set()
-            elif ids := self._unused.keys() - {WITHOUT_ID}:
+                self._unused, self._used, self._rejected = run.list_answers(), set(), set()
+            elif ids := self._unused.keys() - self._rejected - {WITHOUT_ID}:
                 run.offer_answers({key: self._unused[key] for key in ids})
 
     def note_read(self, saved: Any, namespace: str) -> Any:
@@ -76,7 +80,7 @@ class TurnWrites:
             if namespace:
                 return saved
             writes = [each for each in writes if each[:2] != (INPUT_TASK, RESUME)]
-            if WITHOUT_ID in self._unused:
+            if WITHOUT_ID in self._unused.keys() - self._rejected:
                 writes.append((INPUT_TASK, RESUME, self._unused[WITHOUT_ID]))
         return saved._replace(pending_writes=writes)
 
@@ -105,16 +109,13 @@ class TurnWrites:
     def prepare_put_writes(
         self, config: Any, writes: Sequence[Any], task_id: str, task_path: str = ""
     ) -> PreparedWrite:
-        """Find the answers that a task has used.
+        """Find the answers that a task has used or rejected.
 
         After a new input, pending writes can overtake their checkpoint. They do not count as a
         start then, because without that checkpoint `None` would return the previous turn's state.
         """
-        namespace, used = config["configurable"].get("checkpoint_ns", ""), set()
+        namespace, used, rejected = config["configurable"].get("checkpoint_ns", ""), set(), set()
         with self._lock:
-            if self.run and not namespace and self.run.is_node(task_id):
-                superstep = superstep_of(config["configurable"]["checkpoint_id"])
-                self._endings.update((superstep, each) for each in _list_endings(dict(writes)))
             given, answers = self._given.get(task_id, []), dict(writes).get(RESUME, [])
             questions = self._questions[namespace].get(task_id, [])
             is_answered = task_id != INPUT_TASK and len(answers) > len(given)
@@ -122,6 +123,13 @@ class TurnWrites:
                 used.update([WITHOUT_ID, *questions])
             elif task_id != INPUT_TASK:  # a task that fails early writes only the first ones
                 writes = [(RESUME, given) if each[0] == RESUME else each for each in writes]
+                pending = self._unused.keys() - self._used
+                rejected = _list_rejected(dict(writes), questions) & pending
+                self._rejected |= rejected
+            if self.run and not namespace and self.run.is_node(task_id):
+                superstep = superstep_of(config["configurable"]["checkpoint_id"])
+                endings: list[Ending] = ["asked"] if rejected else _list_endings(dict(writes))
+                self._endings.update((superstep, each) for each in endings)
             for channel, value in writes:
                 self._note_task_write(namespace, task_id, channel, value)
             self._used |= used
@@ -133,7 +141,13 @@ class TurnWrites:
             ids = {
                 key for tasks in self._questions.values() for each in tasks.values() for key in each
             }
-            return bool(ids and (self._unused.keys() - self._used) & {WITHOUT_ID, *ids})
+            pending = self._unused.keys() - self._used - self._rejected
+            return bool(ids and pending & {WITHOUT_ID, *ids})
+
+    def has_rejected_answer(self) -> bool:
+        """Return whether a question is still open because it has rejected the run's answer."""
+        with self._lock:
+            return bool(self._rejected - self._used)
 
     def list_endings(self) -> set[Ending]:
         """Return why nodes of the run's last superstep have not finished."""
@@ -147,6 +161,16 @@ class TurnWrites:
             for key in write.used_answers & self._used:
                 self._unused.pop(key, None)
             return dict(self._unused)
+
+
+def _list_rejected(writes: dict[str, object], questions: list[str]) -> set[str]:
+    """Return the IDs of the answers that a task can have rejected, given that it has used none."""
+    if questions and internals.is_invalid_answer(writes.get(ERROR)):
+        return {WITHOUT_ID, *questions}
+    # A task that catches the error, or is retried, asks again. An answer without an ID is offered
+    # only if one question is open, so this one has had it.
+    is_asked_again = INTERRUPT in writes and internals.ids_of(writes[INTERRUPT]) == questions
+    return {WITHOUT_ID} if is_asked_again else set()
 
 
 def _list_endings(writes: dict[str, object]) -> list[Ending]:

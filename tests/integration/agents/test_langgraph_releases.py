@@ -126,12 +126,18 @@ class OldReleaseTest(TurnTestCase):
         self.assertRaisesRegex(RuntimeError, "RetryPolicy", self.run_turn, "a")
         self.assertEqual(len(set(self.calls)), 2)
 
-    def test_node_without_a_policy_can_offer_two_drafts(self):
-        def offer(state):
-            drafts = [self.ask_model(state) for _ in range(2)]
-            return drafts[interrupt(drafts)]
+    def offer_two_drafts(self, state):
+        drafts = [self.ask_model(state) for _ in range(2)]
+        return drafts[interrupt(drafts)]
 
-        self.builder = in_sequence(offer)
+    def test_node_that_is_not_retried_can_offer_two_drafts(self):
+        self.use_retried_node(self.offer_two_drafts)
+        _, shown = self.run_turn("a")
+        self.assertEqual(self.run_turn("b", Command(resume=1))[1:], shown[1]["log"])
+
+    def test_node_without_a_policy_can_offer_two_drafts_in_a_run_that_has_resumed(self):
+        self.builder = in_sequence(self.offer_two_drafts)
+        self.attempt(self.handler, name="a")
         _, shown = self.run_turn("a")
         self.assertEqual(self.run_turn("b", Command(resume=1))[1:], shown[1]["log"])
 
