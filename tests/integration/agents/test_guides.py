@@ -5,11 +5,12 @@ from unittest import mock
 
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.sqlite import SqliteSaver
+from langgraph.errors import NodeError
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 
-from leasekit.agents import tool
+from leasekit.agents import current, tool
 from leasekit.langgraph import turn
 from leasekit.testing import run_job
 from tests.project.documentation import AGENT_GUIDES, ExampleTest, code_blocks, run_block
@@ -59,6 +60,22 @@ class GuideTest(ExampleTest):
         self.run_turns(builder, {"customer": "ada"}, lambda question: next(answers))
         reminders = [mock.call("ada", f"Reminder {number}") for number in (1, 2, 3)]
         self.assertEqual(mailer.send.mock_calls, reminders)
+
+    def test_error_handler_passes_the_same_reason_in_each_run(self):
+        paid = []
+
+        @tool(once_per=["order"])
+        def refund(order, reason):
+            paid.append(reason)
+
+        def book(state):
+            raise ValueError("no room is left")
+
+        names = {"current": current, "interrupt": interrupt, "NodeError": NodeError}
+        handler = run_block(REFERENCE, "Error handlers", refund=refund, **names)["compensate"]
+        builder = StateGraph(dict).add_node(book, error_handler=handler).set_entry_point("book")
+        self.run_turns(builder, {"order": "A-1"}, lambda question: True)
+        self.assertEqual(paid, ["no room is left"])
 
     def test_parallel_calls_each_get_their_own_answer(self):
         paid = []
