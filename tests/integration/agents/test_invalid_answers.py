@@ -88,13 +88,13 @@ class InvalidAnswerTest(TurnTestCase):
                 self.assertEqual(self.calls, [name])
 
     def test_node_can_catch_the_error_and_ask_again(self):
-        def insist(state):
+        def ask_until_valid(state):
             self.reserve("order")
             while True:
                 with suppress(ValidationError):
                     return {"log": [ask_amount()]}
 
-        self.builder = in_sequence(insist)
+        self.builder = in_sequence(ask_until_valid)
         self.run_turn("a")
         self.assertEqual(self.run_turn("b", Command(resume="ten")), ["a", "how much?"])
         self.assertEqual(
