@@ -5,8 +5,8 @@ failure, even to another question. A saver can keep an earlier one instead. An a
 stored only once a task has used it, so a failure can lose it. The row therefore has the turn's
 answers that are still unused, and a run gets those.
 
-An answer that fails its question's `response_schema` stays in the row, so that every attempt gets
-the same error. The question stays open for the next run or job.
+An answer that fails its question's `response_schema` stays in the row, so that a retry offers it
+again. The question stays open for the next job.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class TurnWrites:
         self._turn_id = turn_id
         self._unused = unused  # by ID
         self._used: set[str] = set()  # by writes that may have yet to commit
-        self._rejected: set[str] = set()  # in this attempt
+        self._rejected: set[str] = set()  # in the latest run
         self._is_resuming = False
         self._endings: set[tuple[str, Ending]] = set()  # of that run's nodes, with their supersteps
         self._given: dict[str, list[object]] = {}  # the answers that each task has used
@@ -65,10 +65,11 @@ class TurnWrites:
         """Note the input of a run of the outermost graph, or else give it the unused answers."""
         with self._lock:
             self._endings.clear()
+            self._rejected.clear()
             self.run, self._is_resuming = run, run.is_resuming
             if run.has_input:
-                self._unused, self._used, self._rejected = run.list_answers(), set(), set()
-            elif ids := self._unused.keys() - self._rejected - {WITHOUT_ID}:
+                self._unused, self._used = run.list_answers(), set()
+            elif ids := self._unused.keys() - {WITHOUT_ID}:
                 run.offer_answers({key: self._unused[key] for key in ids})
 
     def note_read(self, saved: Any, namespace: str) -> Any:
@@ -80,7 +81,7 @@ class TurnWrites:
             if namespace:
                 return saved
             writes = [each for each in writes if each[:2] != (INPUT_TASK, RESUME)]
-            if WITHOUT_ID in self._unused.keys() - self._rejected:
+            if WITHOUT_ID in self._unused:
                 writes.append((INPUT_TASK, RESUME, self._unused[WITHOUT_ID]))
         return saved._replace(pending_writes=writes)
 
@@ -114,7 +115,7 @@ class TurnWrites:
         After a new input, pending writes can overtake their checkpoint. They do not count as a
         start then, because without that checkpoint `None` would return the previous turn's state.
         """
-        namespace, used, rejected = config["configurable"].get("checkpoint_ns", ""), set(), set()
+        namespace, used = config["configurable"].get("checkpoint_ns", ""), set()
         with self._lock:
             given, answers = self._given.get(task_id, []), dict(writes).get(RESUME, [])
             questions = self._questions[namespace].get(task_id, [])
@@ -123,17 +124,22 @@ class TurnWrites:
                 used.update([WITHOUT_ID, *questions])
             elif task_id != INPUT_TASK:  # a task that fails early writes only the first ones
                 writes = [(RESUME, given) if each[0] == RESUME else each for each in writes]
-                pending = self._unused.keys() - self._used
-                rejected = _list_rejected(dict(writes), questions) & pending
-                self._rejected |= rejected
-            if self.run and not namespace and self.run.is_node(task_id):
-                superstep = superstep_of(config["configurable"]["checkpoint_id"])
-                endings: list[Ending] = ["asked"] if rejected else _list_endings(dict(writes))
-                self._endings.update((superstep, each) for each in endings)
             for channel, value in writes:
                 self._note_task_write(namespace, task_id, channel, value)
             self._used |= used
+            if self.run and not namespace and self.run.is_node(task_id):
+                superstep = superstep_of(config["configurable"]["checkpoint_id"])
+                self._note_ending(superstep, dict(writes), questions)
             return PreparedWrite((config, writes, task_id, task_path), used, self._is_resuming)
+
+    def _note_ending(self, superstep: str, writes: dict[str, object], questions: list[str]) -> None:
+        """Note why a node of the outermost graph has not finished, unless it has."""
+        pending = (self._unused.keys() - self._used) & {WITHOUT_ID, *questions}
+        if questions and pending and internals.is_invalid_answer(writes.get(ERROR)):
+            self._rejected |= pending
+            self._endings.add((superstep, "asked"))
+        else:
+            self._endings.update((superstep, each) for each in _list_endings(writes))
 
     def has_unused_answer(self) -> bool:
         """Return whether a question that the run can answer is still open."""
@@ -147,7 +153,7 @@ class TurnWrites:
     def has_rejected_answer(self) -> bool:
         """Return whether a question is still open because it has rejected the run's answer."""
         with self._lock:
-            return bool(self._rejected - self._used)
+            return bool(self._rejected)
 
     def list_endings(self) -> set[Ending]:
         """Return why nodes of the run's last superstep have not finished."""
@@ -161,16 +167,6 @@ class TurnWrites:
             for key in write.used_answers & self._used:
                 self._unused.pop(key, None)
             return dict(self._unused)
-
-
-def _list_rejected(writes: dict[str, object], questions: list[str]) -> set[str]:
-    """Return the IDs of the answers that a task can have rejected, given that it has used none."""
-    if questions and internals.is_invalid_answer(writes.get(ERROR)):
-        return {WITHOUT_ID, *questions}
-    # A task that catches the error, or is retried, asks again. An answer without an ID is offered
-    # only if one question is open, so this one has had it.
-    is_asked_again = INTERRUPT in writes and internals.ids_of(writes[INTERRUPT]) == questions
-    return {WITHOUT_ID} if is_asked_again else set()
 
 
 def _list_endings(writes: dict[str, object]) -> list[Ending]:

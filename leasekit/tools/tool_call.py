@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Any, Final
 
 from leasekit.agent_replay.holder import replay_of
@@ -16,7 +15,6 @@ from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, Retr
 from leasekit.events.exceptions import walk_exceptions
 from leasekit.events.logger import warn_once
 from leasekit.gate.calls import Phase
-from leasekit.langgraph_internals import is_invalid_answer
 from leasekit.text import MAX_REASON_LENGTH
 from leasekit.tools import frameworks, refusals
 from leasekit.tools.tool_steps import tool_steps_of
@@ -129,7 +127,7 @@ class ToolCall(FunctionCall):
 
     def _note_failure(self, error: Exception, *, had_no_effect: bool, is_replay: bool) -> None:
         """A later reply can depend on it, unless it only suspends the agent."""
-        if not (is_suspension(error) or self._stands_for_interrupt(error)):
+        if not is_suspension(error):
             refusal = refusals.describe(error, {})
             clue = refusals.message_of(error)[:MAX_REASON_LENGTH]
             failure = Failure(
@@ -139,15 +137,7 @@ class ToolCall(FunctionCall):
             replay_of(self.gate).recording.note_failure(self.identity, failure)
 
     def _is_refusal(self, error: Exception) -> bool:
-        is_listed = super()._is_refusal(error) and not frameworks.hides_lost_reply(error)
-        return is_listed or self._stands_for_interrupt(error)
-
-    def _stands_for_interrupt(self, error: Exception) -> bool:
-        """A tool that has done nothing when it asks has done nothing when the answer is invalid."""
-        kinds = self._use.refusals
-        if self.may_repeat or isinstance(error, kinds) or not is_invalid_answer(error):
-            return False
-        return issubclass(sys.modules["langgraph.errors"].GraphInterrupt, kinds)
+        return super()._is_refusal(error) and not frameworks.hides_lost_reply(error)
 
     def _describe_refusal(self, error: Exception) -> Refusal | None:
         arguments = self._use.arguments

@@ -5,7 +5,6 @@ from unittest import mock
 
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.sqlite import SqliteSaver
-from langgraph.errors import NodeError
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
@@ -71,8 +70,8 @@ class GuideTest(ExampleTest):
         def book(state):
             raise ValueError("no room is left")
 
-        names = {"current": current, "interrupt": interrupt, "NodeError": NodeError}
-        handler = run_block(REFERENCE, "Error handlers", refund=refund, **names)["compensate"]
+        names = {"current": current, "interrupt": interrupt, "refund": refund}
+        handler = run_block(REFERENCE, "Error handlers", **names)["compensate"]
         builder = StateGraph(dict).add_node(book, error_handler=handler).set_entry_point("book")
         self.run_turns(builder, {"order": "A-1"}, lambda question: True)
         self.assertEqual(paid, ["no room is left"])

@@ -1,21 +1,20 @@
 """An answer that fails `response_schema` leaves its question open."""
 
-from contextlib import suppress
-from functools import partial
 from itertools import product
+from typing import Annotated
 
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import GraphInterrupt
 from langgraph.func import task
 from langgraph.graph import START, StateGraph
-from langgraph.types import Command, Send, interrupt
-from pydantic import ValidationError
+from langgraph.types import Command, RetryPolicy, Send, interrupt
+from pydantic import AfterValidator, ValidationError
 
-from leasekit import EffectUnknown, GiveUp, cancel
+from leasekit import GiveUp, cancel
 from leasekit.agents import tool
 from leasekit.langgraph import turn
 from tests.integration.agents.graphs import CONFIG
-from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence
+from tests.integration.agents.turns import State, TurnTestCase, in_sequence
 from tests.integration.support.backend import PostgresMixin
 
 
@@ -35,7 +34,7 @@ class InvalidAnswerTest(TurnTestCase):
             reserve(order := state["log"][-1])
             return {"log": [ask_amount(order)]}
 
-        self.reserve, self.node = reserve, reserve_and_ask
+        self.node = reserve_and_ask
         self.builder = in_sequence(self.node)
 
     def list_questions(self):
@@ -68,71 +67,59 @@ class InvalidAnswerTest(TurnTestCase):
                 self.assertEqual((log[-1], self.calls), (10, [name]))
 
     def test_handler_can_catch_the_error_inside_the_block(self):
-        def handler(held, asks_again):
+        def handler(held):
+            with turn(self.saver, held, "thread") as this, self.assertRaises(ValidationError):
+                graph = self.builder.compile(this.checkpointer)
+                graph.invoke(None if this.has_started else wrong, this.config)
+
+        for name, has_id in ("with ID", True), ("plain", False):
+            self.run_turn(name)
+            wrong, right = (self.answer_with(each, has_id=has_id) for each in ("ten", 10))
+            self.attempt(handler, name=f"{name} 2")
+            self.run_job(handler, name=f"{name} 2")
+            self.assertEqual(self.run_turn(f"{name} 3", right)[-2:], [name, 10])
+        self.assertEqual(self.calls, ["with ID", "plain"])
+
+    def new_graph_that_rejects_one_answer(self):
+        def look_up(amount):
+            if errors:
+                raise errors.pop()
+            return amount
+
+        errors, schema = [ValueError("not found yet")], Annotated[int, AfterValidator(look_up)]
+        return in_sequence(lambda state: {"log": [interrupt("how much?", response_schema=schema)]})
+
+    def test_retry_inside_the_block_offers_the_answer_again(self):
+        def handler(held):
             with turn(self.saver, held, "thread") as this:
                 graph = self.builder.compile(this.checkpointer)
-                with self.assertRaises(ValidationError):
-                    graph.invoke(None if this.has_started else wrong, this.config)
-                if asks_again:
-                    self.assertIn("__interrupt__", graph.invoke(None, this.config))
+                self.assertRaises(ValidationError, graph.invoke, answer, this.config)
+                return graph.invoke(None, this.config)["log"][-1]
 
-        for has_id, asks_again in product([True, False], repeat=2):
-            with self.subTest(name := f"{has_id} {asks_again}"):
-                self.calls.clear()
-                self.saver.delete_thread("thread")
-                self.run_turn(name)
-                wrong, right = (self.answer_with(each, has_id=has_id) for each in ("ten", 10))
-                for run in self.attempt, self.run_job:
-                    run(partial(handler, asks_again=asks_again), name=f"{name} 2")
-                self.assertEqual(self.run_turn(f"{name} 3", right), [name, 10])
-                self.assertEqual(self.calls, [name])
+        for name, has_id in ("with ID", True), ("plain", False):
+            self.builder = self.new_graph_that_rejects_one_answer()
+            self.run_turn(name)
+            answer = self.answer_with(10, has_id=has_id)
+            self.assertEqual(self.run_job(handler, name=f"{name} 2"), 10)
 
-    def test_node_can_catch_the_error_and_ask_again(self):
-        def ask_until_valid(state):
-            self.reserve("order")
-            while True:
-                with suppress(ValidationError):
-                    return {"log": [ask_amount()]}
-
-        self.builder = in_sequence(ask_until_valid)
+    def test_answer_that_a_nodes_retry_has_lost_is_left_for_the_next_attempt(self):
+        policy = RetryPolicy(retry_on=ValidationError, initial_interval=0, jitter=False)
+        self.builder = self.new_graph_that_rejects_one_answer()
+        self.builder.set_node_defaults(retry_policy=policy)
         self.run_turn("a")
-        self.assertEqual(self.run_turn("b", Command(resume="ten")), ["a", "how much?"])
-        self.assertEqual(
-            (self.run_turn("c", Command(resume=10)), self.calls), (["a", 10], ["order"])
-        )
+        self.assertRaisesRegex(RuntimeError, "its answer", self.run_turn, "b", Command(resume=10))
+        self.assertEqual(self.run_turn("b")[-1], 10)
 
-    def test_tool_that_asks_has_done_nothing_only_if_its_question_is_a_refusal(self):
+    def test_tool_that_asks_can_list_the_error_as_a_refusal(self):
+        @tool(once_per=[], refusals=[GraphInterrupt, ValidationError])
         def refund():
             self.calls.append(ask_amount())
 
-        def use_tool(**options):
-            self.builder = in_sequence(lambda state: tool(once_per=[], **options)(refund)())
-
-        use_tool(refusals=[GraphInterrupt])
+        self.builder = in_sequence(lambda state: refund())
         self.run_turn("a")
         self.reject("b", self.answer_with("ten"))
         self.run_turn("c", self.answer_with(10))
         self.assertEqual(self.calls, [10])
-
-        self.run_turn("d")
-        use_tool()
-        self.assertRaises(ValidationError, self.run_turn, "e", self.answer_with("ten"))
-        self.assertRaises(EffectUnknown, self.run_turn, "e")
-
-    def test_retry_gets_the_same_error_from_a_tool_although_a_model_has_reacted_to_it(self):
-        def explain(state):
-            try:
-                tool(once_per=[], refusals=[GraphInterrupt])(ask_amount)()
-            except ValidationError:
-                update = self.ask_model(state)
-                self.reserve("apology")
-                return fail(update)
-
-        fail, self.builder = failing_once(dict), in_sequence(explain)
-        self.run_turn("a")
-        self.assertRaises(OSError, self.run_turn, "b", self.answer_with("ten"))
-        self.run_turn("b")
-        self.assertEqual((self.calls, len(self.requests)), (["apology"], 1))
 
     def test_earlier_and_parallel_answers_are_kept(self):
         def ask_twice(state):
