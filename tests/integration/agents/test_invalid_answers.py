@@ -110,6 +110,16 @@ class InvalidAnswerTest(TurnTestCase):
         self.assertRaisesRegex(RuntimeError, "its answer", self.run_turn, "b", Command(resume=10))
         self.assertEqual(self.run_turn("b")[-1], 10)
 
+    def test_corrected_answer_of_the_same_block_must_still_be_used(self):
+        def handler(held):
+            with turn(self.saver, held, "thread") as this:
+                graph = self.builder.compile(this.checkpointer)
+                self.assertRaises(ValidationError, graph.invoke, Command(resume="ten"), this.config)
+                next(graph.stream(Command(resume=10), this.config, stream_mode="values"))
+
+        self.run_turn("a")
+        self.assertRaisesRegex(RuntimeError, "its answer", self.run_job, handler)
+
     def test_tool_that_asks_can_list_the_error_as_a_refusal(self):
         @tool(once_per=[], refusals=[GraphInterrupt, ValidationError])
         def refund():
