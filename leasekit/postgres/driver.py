@@ -19,7 +19,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import TupleRow
 
 from leasekit.postgres.options import connection_options, effective_options
-from leasekit.postgres.rejections import is_permanent
+from leasekit.postgres.rejections import is_permanent, shorten_failures
 from leases import PASSWORD_PATTERN, LeasesError
 
 __all__ = [
@@ -151,6 +151,7 @@ def connect(server: str, seconds: int) -> Connection:
     except psycopg.Error as error:
         if is_permanent(error, conninfo):
             error = Refused(str(error))
+        error.args = (shorten_failures(str(error)),)
         raise located(error, server) from None
     connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
     connection.read_only = False

@@ -1,4 +1,4 @@
-"""Decide whether a connection that has failed can succeed later.
+"""Decide whether a connection that has failed can succeed later, and describe the failure.
 
 A server's rejection has a SQLSTATE, and its message may be translated. The errors of libpq itself
 have no SQLSTATE, and PgBouncer gives all of its own the same one. Their messages are in English.
@@ -51,6 +51,10 @@ UNAVAILABLE: Final = re.compile(
 # The last resort. In every language, most permanent rejections quote a user, database or setting.
 QUOTES_A_NAME: Final = re.compile(':  .*["«]')
 
+# After several failures, psycopg lists them. Each has libpq's prefix, and can have a hint below it.
+FAILED_HOST: Final = re.compile(r"^- host: (.*?), port: (.*?), hostaddr: (.*?): ", re.MULTILINE)
+CAUSE_PREFIX: Final = re.compile(r"^connection (failed|is bad): (connection to .*? failed: )?")
+
 VERBOSE_SQLSTATE: Final = re.compile(r":  ([0-9A-Z]{5}): ")
 PQERRORS_VERBOSE: Final = 2
 SQLSTATE_TIMEOUT_SECONDS: Final = 5.0
@@ -78,6 +82,19 @@ def is_permanent(error: psycopg.Error, conninfo: str) -> bool:
     if sqlstate.startswith(PERMANENT_SQLSTATES):
         return True
     return not sqlstate.startswith(TEMPORARY_SQLSTATES) and bool(QUOTES_A_NAME.search(str(error)))
+
+
+def shorten_failures(message: str) -> str:
+    """Reduce a list of failed connections to one cause for each host. Keep any other message."""
+    _, *fields = FAILED_HOST.split(message)
+    causes = []
+    for start in range(0, len(fields), 4):
+        *parameters, failure = fields[start : start + 4]
+        host, port, address = ("" if each == "None" else each.strip("'") for each in parameters)
+        cause = CAUSE_PREFIX.sub("", failure.partition("\n")[0])
+        causes.append(f"{host or address or 'local socket'}{port and ':'}{port}: {cause}")
+    # A host can have several addresses.
+    return f"connection failed: {'; '.join(dict.fromkeys(causes))}" if causes else message
 
 
 def _read_sqlstate(conninfo: str) -> str:

@@ -82,7 +82,8 @@ class DataLossWatch:
             old, self._timeline = self._timeline, int(digits, 16)
             if old not in (None, self._timeline):
                 self._warn(
-                    f"the database moved from timeline {old} to {self._timeline}; unless a "
-                    f"synchronous standby was promoted or the switchover was clean, {ADVICE}"
+                    "nothing needs doing if a synchronous standby was promoted or the switchover "
+                    f"was clean: the database moved from timeline {old} to {self._timeline}; "
+                    f"in any other case, {ADVICE}"
                 )
         return bool(rows)

@@ -74,7 +74,7 @@ class SwitchoverTest(ClusterTestCase):
             add(f"{queue}/after", queue=queue)
             result(f"{queue}/after", wait=20)
             (line,) = log.read_text().splitlines()
-            self.assertIn("timeline 1 to 2", line)
+            self.assertRegex(line, "^nothing needs doing.*timeline 1 to 2.*reconcile")
 
 
 class OneServerTest(ClusterTestCase):
@@ -107,6 +107,17 @@ class OneServerTest(ClusterTestCase):
         self.configure("default_transaction_read_only", "on")
         self.assertRaises(ServerBusy, store.add, ["job"], JobOptions("default", 0, 0, None))
         self.assertEqual(self.ask("SELECT name FROM leases_queue"), [])
+
+    def test_outage_of_several_hosts_has_one_short_cause_for_each(self):
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            self.ports.append(closed.getsockname()[1])
+            url = self.url_of(1, 0) + "&target_session_attrs=standby"
+            with self.assertRaises(ServerBusy) as caught:
+                locate(url).session(1)
+        causes = f"{self.ports[1]}: Connection refused; 127.0.0.1:{self.ports[0]}: server is not in"
+        self.assertIn(causes, str(caught.exception))
+        self.assertLess(len(str(caught.exception)), 200)
 
     def test_read_outlasts_the_search_of_a_host_that_does_not_answer(self):
         add()
