@@ -24,7 +24,7 @@ from leasekit.agent_replay.recording import OUTERMOST_PLACE, Place, Recording
 from leasekit.backends.base import Session
 from leasekit.effects import store
 from leasekit.effects.call_site import CallSite
-from leasekit.effects.replay_rule import SUSPENSIONS
+from leasekit.effects.replay_rule import SUSPENSIONS, rule_of
 from leasekit.effects.steps import Steps
 from leasekit.effects.stored_format import (
     INHERITED_EPOCH,
@@ -43,9 +43,11 @@ from leases import LeaseLost
 
 SKIPPED_WARNING: Final = (
     "%r has ended without replaying the step %r of an earlier attempt; if a prompt, a timeout or "
-    "other code has made it take another path, it can have acted twice, or have used a reply for "
-    "another item; held.require_replay() stops work that skips a call without repeat=True"
+    "other code has made it take another path, it can have %s"
 )
+WRONG_REPLY_RISK: Final = "used a reply for another item"
+SECOND_ACT_RISK: Final = f"acted twice, or have {WRONG_REPLY_RISK}"
+RULE_ADVICE: Final = "; held.require_replay() stops work that skips a call without repeat=True"
 REFUSED_WARNING: Final = (
     "step %r has taken effect, although an earlier attempt has gone on without it and has acted on "
     "a model's reply; if your own code has reacted to its refusal, both paths have acted"
@@ -162,15 +164,16 @@ class Departures:
     def watch(self, gate: WriteGate, call: Call) -> None:
         """Check the work when it ends."""
         if self not in gate.end_checks:
-            gate.end_checks[self] = partial(self._check_at_end, gate, call)
+            has_rule = rule_of(gate) is not None  # now, because work that ends discards it
+            gate.end_checks[self] = partial(self._check_at_end, gate, call, has_rule=has_rule)
 
-    def _check_at_end(self, gate: WriteGate, call: Call) -> None:
+    def _check_at_end(self, gate: WriteGate, call: Call, *, has_rule: bool) -> None:
         has_failed, skipped = bool(gate.has_raised or gate.find_failure()), self._list_skipped()
         if step := self._find_ended_early(skipped, has_failed=has_failed):
             _note_conflict_before_ending(gate, call._replace(step=step))
             gate.calls.decide(departure_error(ENDED_EARLY))
         elif not has_failed:
-            self._warn(call.caller.name, skipped)
+            self._warn(call.caller.name, skipped, has_rule=has_rule)
         self._last_replays.clear()  # their sites refer to the gate
 
     def _find_ended_early(self, skipped: list[Skipped], *, has_failed: bool) -> str | None:
@@ -189,13 +192,28 @@ class Departures:
         acted_on = (each for each in skipped if each.reply.order() < latest)
         return _find_unaccepted(each for each in acted_on if has_ended(each.request))
 
-    def _warn(self, name: str, skipped: list[Skipped]) -> None:
+    def _warn(self, name: str, skipped: list[Skipped], *, has_rule: bool) -> None:
         """An attempt can skip a recorded tool or a saved task, but no part of code that it runs."""
         places = {step: each.binding.place for step, each in self._list_unreached().items()}
         places.update((each.step, each.request.place) for each in skipped)
         reached = (self._places | {OUTERMOST_PLACE}) - {""}
-        if step := next((step for step, place in places.items() if place in reached), None):
-            get_logger().warning(SKIPPED_WARNING, name, step)
+        step = next((step for step, place in places.items() if place in reached), None)
+        if step and (risk := self._describe_risk(has_rule=has_rule)):
+            get_logger().warning(SKIPPED_WARNING, name, step, risk)
+
+    def _describe_risk(self, *, has_rule: bool) -> str:
+        """Return what a skipped step can mean. An accepted conflict explains skipped replies."""
+        bindings = [each.binding for each in self._recording.earlier.values()]
+        is_enforced = has_rule and not any(each.act and each.act.is_accepted for each in bindings)
+        may_have_skipped_act = any(
+            not (each.may_repeat or (is_enforced and each.binding.act))
+            for each in self._list_unreached().values()
+        )
+        if not may_have_skipped_act and any(each.accepts_any for each in bindings):
+            return ""
+        if not has_rule:
+            return SECOND_ACT_RISK + RULE_ADVICE
+        return SECOND_ACT_RISK if may_have_skipped_act else WRONG_REPLY_RISK
 
     def _list_unreached(self) -> dict[str, BoundStep]:
         """Return the tools and effects that have returned, but that this attempt has not called."""

@@ -145,6 +145,7 @@ def _list_repairs(
     if skipped and (job.queue is None or job.state in ("given up", "cancelled", "unknown")):
         yield _suggest_after_departure(job, details, skipped, db)
         can_retry = False  # not before the path is restored
+    has_tool_conflict = any(step.conflict and not step.reply for step in details.steps)
     for step in details.steps:
         is_open = step.state == "open" and (step.conflict or not step.repeat)
         lacks_result = step.state == "done" and step.error is not None
@@ -168,7 +169,7 @@ def _list_repairs(
                 problem = "was called with other arguments"
                 advice = "to continue with its recorded result, without another call"
             yield f"step {step.step!r} {problem}", [(advice, resolve("--accept"))]
-        elif step.discardable and job.state != "waiting":
+        elif step.discardable and job.state != "waiting" and not has_tool_conflict:
             command = resolve("--again")
             advice = "if the agent has rejected it, to discard it and ask the model again"
             yield f"no tool has acted on the reply of step {step.step!r}", [(advice, command)]
