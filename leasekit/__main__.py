@@ -17,7 +17,6 @@ from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, exit_by_si
 from leasekit.cli.options import ENVIRONMENT_HELP
 from leases import LeasesError, __version__
 
-EXIT_BROKEN_PIPE: Final = 141  # 128 + SIGPIPE, which Windows does not define
 # Subcommand NAME is the function `leasekit.cli.commands.NAME.NAME`, imported on demand.
 SUBCOMMANDS: Final = {
     "run": "run a command while holding a lease",
@@ -82,7 +81,7 @@ def _run(argv: Sequence[str]) -> int:
         finally:
             flush_output()
     except BrokenPipeError:
-        return EXIT_BROKEN_PIPE  # for example, in `leases status | head`
+        return ExitStatus.BROKEN_PIPE  # for example, in `leases status | head`
     except CommandError as error:
         if error.message:
             print_message(error.message)

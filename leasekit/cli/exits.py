@@ -29,6 +29,7 @@ class ExitStatus(IntEnum):
     FAILED = 125
     NOT_EXECUTABLE = 126
     NOT_FOUND = 127
+    BROKEN_PIPE = 141  # 128 + SIGPIPE, which Windows does not define
 
 
 class CommandError(Exception):

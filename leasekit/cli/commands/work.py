@@ -66,6 +66,7 @@ exit status: 128 + N if signal N stopped the worker, or:
   {ExitStatus.GIVEN_UP:3}  this worker gave up at least one job; see `leases status`
   {ExitStatus.FAILED:3}  database or file error; a database outage is first retried for an hour
 {SPAWN_STATUS_HELP}
+  {ExitStatus.BROKEN_PIPE:3}  three jobs in a row ended by SIGPIPE, and their output has no reader
 
 example:
   leases add monday tuesday
@@ -114,6 +115,8 @@ def work(argv: Sequence[str]) -> int:
             raise Interrupted(signum)
         if signals.grace_deadline is not None:
             raise Interrupted(signal.SIGTERM)
+    if executor.broken_pipes.error:
+        raise executor.broken_pipes.error
     if worker.unknown_count:
         return ExitStatus.UNKNOWN
     return ExitStatus.GIVEN_UP if given_up else 0

@@ -14,6 +14,7 @@ from leasekit.cli.display.messages import describe_error
 from leasekit.cli.display.progress import Progress
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
 from leasekit.cli.process.attempt_logs import AttemptLogs, log_dir_error
+from leasekit.cli.process.broken_pipes import BrokenPipeWatch
 from leasekit.cli.process.child import InvalidArguments, Supervision
 from leasekit.cli.process.execution import CommandOptions, supervise_command
 from leasekit.cli.process.job_files import JobFiles
@@ -36,6 +37,8 @@ class CommandExecutor(Executor):
         self, worker: Worker, options: CommandOptions, signals: Signals, log_dir: str | None
     ) -> None:
         self.progress = Progress(worker, quiet=options.quiet)
+        inherited = [] if log_dir else [2] if options.stdout else [1, 2]
+        self.broken_pipes = BrokenPipeWatch(inherited)
         self._worker = worker
         self._options = options
         self._signals = signals
@@ -66,6 +69,8 @@ class CommandExecutor(Executor):
         return bool(self._running)
 
     def _is_draining(self) -> bool:
+        if self.broken_pipes.error:
+            return True
         return bool(self._signals.shutdown_signal()) or self._signals.grace_deadline is not None
 
     def _sleep(self, seconds: float) -> None:
@@ -134,6 +139,7 @@ class CommandExecutor(Executor):
         }
         # Several commands cannot share the terminal's input.
         has_empty_stdin = self._worker.settings.concurrency > 1 or not os.isatty(0)
+        status = None
         with closing(files):
             try:
                 yield from supervise_command(
@@ -145,9 +151,12 @@ class CommandExecutor(Executor):
                     redirections=redirections,
                 )
             except (Interrupted, CommandError) as error:
+                status = error.status if isinstance(error, CommandError) else None
                 return self._exit_of(error)
             except Exception as error:
                 return exits.raised(error)
+            finally:
+                self.broken_pipes.note_exit(held.name, status)
             return exits.returned(files.read_result())
 
     def _exit_of(self, error: Interrupted | CommandError) -> HandlerExit:
