@@ -6,17 +6,32 @@ import random
 import re
 import shlex
 import shutil
+import sys
 import unittest
 from contextlib import suppress
 from datetime import date
 from unittest import mock
 
-from leasekit import GiveUp, Retry, add, cancel, history, retry, status, work
+from leasekit import GiveUp, Retry, add, cancel, history, hold, resolve, retry, status, work
 from leasekit.cli.display.shell import format_command
 from tests.support.commands import LEASES, CommandTest
 from tests.support.slow import slow
 
 requires_shell = unittest.skipUnless(os.name == "posix", "requires a POSIX shell")
+FAILING_WORKER = """
+import logging, leasekit
+
+def handler(held):
+    def send(key):
+        with open("calls", "a") as calls:
+            calls.write(held.name + "\\n")
+        raise OSError("no reply")
+
+    held.effect("mail", send)
+
+logging.disable()
+leasekit.work(handler, attempts=1, forever=True)
+"""
 
 
 class RepairTestCase(CommandTest):
@@ -163,6 +178,97 @@ class SelectionTest(RepairTestCase):
             self.assertEqual(self.run_in_process(*argv)[0], 2, argv)
         self.assertEqual(self.run_in_process("retry", "--stdin", stdin_text="a\nb\0")[0], 2)
         self.assertEqual(len(self.names("given up")), 4)
+
+
+class OutageTest(RepairTestCase):
+    NAMES = tuple(f"a/name/that/is/so/long/that/few/fit/{number}" for number in range(8))
+
+    def make_unknown(self, names, error="mail is down", step="mail", queue="default"):
+        def handler(held):
+            def send(key):
+                raise OSError(error.format(key=key, name=held.name, number=held.name[-1]))
+
+            held.effect(step, send)
+
+        add(*names, queue=queue)
+        work(handler, queue=queue, attempts=1)
+
+    def test_printed_command_resolves_only_its_group(self):
+        self.make_unknown(self.NAMES)
+        self.make_unknown(["other/error"], error="no such address")
+        self.make_unknown(["other/step"], step="sms")
+        self.make_unknown(["other/queue"], queue="urgent")
+        self.make_unknown(["other/attempt"])
+        resolve("other/attempt", "mail", attempt=1, again=True)
+        self.make_unknown(["other/attempt"])
+        self.make_unknown(["other/state"])
+        cancel("other/state")
+        done, _ = self.commands(self.on_terminal("status", "--queue", "default")[1])[:2]
+        self.run_command(done)
+        self.assertEqual(self.names("waiting"), set(self.NAMES))
+        self.assertEqual(self.run_in_process(*shlex.split(done)[1:])[0], 2)
+        self.assertEqual(work(lambda held: held.effect("mail", self.fail)), [])
+
+    def test_job_that_has_joined_the_group_prevents_any_change(self):
+        self.make_unknown(self.NAMES)
+        _, again = self.commands(self.run_in_process("status")[1])
+        self.make_unknown(["late"])
+        self.assertEqual(self.run_in_process(*shlex.split(again)[1:])[0], 2)
+        self.assertEqual(len(self.names("unknown")), 9)
+
+    def test_invalid_arguments_resolve_nothing(self):
+        self.make_unknown("ab")
+        for arguments in (
+            "a mail --same-reason --again",
+            "a mail --count 1 --again",
+            "a mail --queue default --again",
+            "a mail --same-reason --count 3 --again",
+            "a mail --same-reason --count 2 --done 7",
+            "a b mail --same-reason --count 2 --again",
+            "a sms --same-reason --count 2 --again",
+            "a mail --same-reason --count 2 --queue other --again",
+        ):
+            outcome = self.run_in_process("resolve", *arguments.split(), "--attempt", "1")
+            self.assertEqual((outcome[0], self.names("unknown")), (2, {"a", "b"}), arguments)
+
+    def test_command_on_the_terminal_lists_every_key_and_the_errors_that_differ(self):
+        self.make_unknown(self.NAMES, error="delivered to {number} of 7", queue="mail")
+        screen = self.on_terminal("status", "--queue", "mail")[1]
+        self.assertIn("errors differ", screen)
+        (command,) = re.findall(r"`leases (.*) \| more`", screen)
+        listing = self.run_in_process(*shlex.split(command))[1]
+        for job in status().jobs:
+            self.assertRegex(listing, f"{job.effects[0].key}.* {job.name[-1]} of 7")
+
+    def test_own_name_and_key_do_not_make_errors_differ(self):
+        self.make_unknown(self.NAMES, error="request {key} for {name} was refused")
+        self.assertNotIn("differ", self.run_in_process("status")[1])
+
+    def test_retry_counts_the_unknown_jobs_of_its_queue(self):
+        self.make_unknown("ab")
+        self.make_unknown("c", queue="mail")
+        with suppress(ZeroDivisionError), hold("not a job", once=True) as held:
+            held.effect("mail", lambda key: 1 / 0)
+        self.assertRegex(self.run_in_process("retry")[2], "resolve`: 3")
+        self.assertRegex(self.run_in_process("retry", "--queue", "mail")[2], "resolve`: 1")
+        self.assertNotIn("resolve", self.run_in_process("retry", "--queue", "other")[2])
+
+    @slow
+    @unittest.skipUnless(os.name == "posix", "requires atomic appends")
+    def test_running_workers_repeat_each_call_once_for_each_command(self):
+        """A job that fails again while the command runs must not be resolved a second time."""
+        names = [f"welcome/{number}" for number in range(40)]
+        add(*names)
+        for _ in range(3):
+            self.start("-c", FAILING_WORKER, program=(sys.executable,))
+        for round_number in 1, 2, 3:
+            self.wait_until(lambda: self.names("unknown") == set(names), "all jobs are unknown")
+            calls = (self.folder / "calls").read_text().split()
+            self.assertCountEqual(calls, names * round_number)
+            done, again = self.commands(self.run_in_process("status")[1])
+            self.run_command(done if round_number == 3 else again)
+        self.wait_until(lambda: self.names("done") == set(names), "all jobs are done")
+        self.assertEqual((self.folder / "calls").read_text().split(), calls)
 
 
 def generate_names(count):

@@ -93,7 +93,16 @@ class EffectsGuideTest(ExampleTest):
         # test_manual.py checks the `console` blocks, which cannot show a random key.
         _, make_unknown, _ = code_blocks(PAGE, "console")
         self.run_session(make_unknown)
-        (documented,) = code_blocks(PAGE, "text")
+        documented, _ = code_blocks(PAGE, "text")
         printed = KEY.sub("", self.shell(f"leases status {JOB}"))
         for part in KEY.sub("", documented).split("...\n"):
             self.assertIn(part, printed)
+
+    @slow
+    def test_status_prints_the_documented_commands_after_an_outage(self):
+        send = mock.Mock(side_effect=ConnectionRefusedError("mail is down"))
+        add(*(f"welcome/{number}" for number in range(1, 51)), db=self.db)
+        work(lambda held: held.effect("mail", send), attempts=1, db=self.db)
+        _, documented = code_blocks(PAGE, "text")
+        for part in documented.split("...\n"):
+            self.assertIn(part, self.run_in_process("status")[1])

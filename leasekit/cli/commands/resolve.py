@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
+from leasekit.backends.pool import connect
+from leasekit.cli.display.causes import list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.options import NameOptions, create_parser
 from leasekit.jobs import values
 from leasekit.queue import api
+from leasekit.queue.status import read_report
 
 USAGE: Final = """\
 NAME [NAME ...] STEP --attempt N
-                      (--done [JSON] | --again | --accept) [--db PATH] [-v]"""
+                      (--done [JSON] | --again | --accept) [--db PATH] [-v]
+                      [--same-reason --count N [--queue Q]]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and its attempt. Look for the key at the receiver first.
@@ -26,8 +30,8 @@ correct one that it supplied earlier. Neither permits another call."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the outcome is recorded
-    2  invalid arguments, or the step was never started, is at another attempt
-       or has a result that cannot be replaced
+    2  invalid arguments, --count does not match, or the step was never started,
+       is at another attempt or has a result that cannot be replaced
   125  database error
 
 example:
@@ -37,15 +41,55 @@ example:
 class ResolveOptions(NameOptions):
     """The arguments of `leases resolve`."""
 
-    step: str | list[str]
+    step: str
     attempt: int
     done: str | None
     again: bool
     accept: bool
+    same_reason: bool
+    count: int | None
+    queue: str | None
 
 
 def resolve(argv: Sequence[str]) -> int:
     """Run `leases resolve` and return its exit status."""
+    options = _parse(argv)
+    with usage_errors():
+        decision: dict[str, Any] = {"again": options.again, "accept": options.accept}
+        if options.done is not None:
+            decision["done"] = values.decode("the value of --done", options.done)
+        names = _list_with_same_reason(options) if options.same_reason else options.names
+        db = connect(options.db)
+    with db:
+        decide = partial(api.resolve, step=options.step, attempt=options.attempt, db=db, **decision)
+        return for_each_name(names, decide)
+
+
+def _list_with_same_reason(options: ResolveOptions) -> list[str]:
+    """Return the unknown jobs that `leases status` groups with NAME, if --count expects them."""
+    (name,) = options.names
+    report = read_report((), options.queue, options.db, done=False)
+    patterns = {
+        job.name: key.pattern
+        for job in report.jobs("unknown")
+        for key, _ in list_causes(report, job)
+        if (key.step, key.attempt) == (options.step, options.attempt)
+    }
+    if name not in patterns:
+        raise ValueError(
+            f"{name!r} is not among the unknown jobs whose step {options.step!r} is open at "
+            f"attempt {options.attempt}; nothing was resolved"
+        )
+    names = [each for each, pattern in patterns.items() if pattern == patterns[name]]
+    if len(names) != options.count:
+        raise ValueError(
+            f"the number of unknown jobs with the same reason as {name!r} is {len(names)}, not "
+            f"{options.count}, so nothing was resolved; check their keys again with `leases status`"
+        )
+    return names
+
+
+def _parse(argv: Sequence[str]) -> ResolveOptions:
     parser = create_parser("resolve", USAGE, DESCRIPTION, EPILOG, has_events=True)
     parser.add_argument(
         "names", metavar="NAME", nargs="+", help="name of the job, or of a `run --once`"
@@ -84,12 +128,30 @@ def resolve(argv: Sequence[str]) -> int:
         "do without it if the work has taken another path; for a step that require_replay has "
         "found skipped, let the new calls act in addition to it",
     )
+    parser.add_argument(
+        "--same-reason",
+        action="store_true",
+        help="resolve all unknown jobs that `leases status` groups with the one NAME; it requires "
+        "--count, and either --again or --done without a result",
+    )
+    parser.add_argument(
+        "--count",
+        type=int,
+        metavar="N",
+        help="the number of those jobs whose keys you have checked; if the group has another size, "
+        "nothing is resolved",
+    )
+    parser.add_argument(
+        "--queue", metavar="Q", help="with --same-reason, resolve only the jobs of this queue"
+    )
     options = parser.parse_args(argv, ResolveOptions())
-    step = "--" if isinstance(options.step, list) else options.step  # which argparse may drop
-    resolve_name = partial(api.resolve, step=step, attempt=options.attempt, db=options.db)
-    if options.done is None:
-        decide = partial(resolve_name, again=options.again, accept=options.accept)
-        return for_each_name(options.names, decide)
-    with usage_errors():
-        value = values.decode("the value of --done", options.done)
-    return for_each_name(options.names, partial(resolve_name, done=value))
+    if not isinstance(options.step, str):  # argparse may drop this name
+        options.step = "--"
+    if not options.same_reason:
+        if options.count is not None or options.queue is not None:
+            parser.error("--count and --queue require --same-reason")
+    elif options.count is None or len(options.names) != 1:
+        parser.error("--same-reason requires one NAME, and --count")
+    elif not (options.again or options.done == "null"):
+        parser.error("--same-reason requires either --again, or --done without a result")
+    return options

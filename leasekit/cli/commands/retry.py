@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from leasekit.backends.pool import connect
+from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.cli.display.causes import CauseKey, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
@@ -41,6 +43,7 @@ def retry(argv: Sequence[str]) -> int:
     with usage_errors():
         if not (options.names or options.stdin):
             options.note(f"jobs requeued: {len(api.retry(queue=options.queue, db=options.db))}")
+            _note_unknown_jobs(options)
             return 0
         names = read_names(options) if options.stdin else options.names
         if options.same_reason:
@@ -53,6 +56,14 @@ def retry(argv: Sequence[str]) -> int:
         for name, reason in reasons.items():
             api.retry_if_given_up(name, reason, db)
     return 0
+
+
+def _note_unknown_jobs(options: RetryOptions) -> None:
+    with suppress(*DATABASE_ERRORS):  # the other jobs are requeued
+        totals = read_report((), options.queue, options.db, done=False, list_jobs=False).totals
+        queues = {queue for queue, _ in totals} - {None}  # which stands for the holds
+        if count := sum(totals[queue, "unknown"] for queue in queues):
+            options.note(f"unknown jobs, which need `leases resolve`: {count}; see `leases status`")
 
 
 def _list_with_same_reason(names: list[str], options: RetryOptions) -> dict[str, str | None]:

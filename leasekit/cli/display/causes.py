@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from leasekit.cli.display.shell import format_command, quote
 from leasekit.errors import CONFLICT_PREFIX, DEPARTURE_PREFIX
 from leasekit.jobs.values import REPR_SEPARATOR
-from leasekit.queue.status import Job, Report
+from leasekit.queue.status import Job, Report, UnknownEffect
 
 MAX_CAUSES: Final = 1000  # further ones are only counted
 MAX_NAMES_LENGTH: Final = 200  # characters in one command, unless its first name is longer
@@ -40,21 +40,26 @@ class Cause:
     key: CauseKey
     reason: str  # of the first job
     count: int = 0
-    jobs: list[Job] = field(default_factory=list)  # the first ones, whose names fit in a command
+    names: list[str] = field(default_factory=list)  # the first ones, which fit in a command
     names_length: int = 0
+    intents: dict[str, UnknownEffect] = field(default_factory=dict)  # of all jobs, by their names
 
     def add(self, job: Job) -> None:
         """Count a job."""
         self.count += 1
         if self.names_length <= MAX_NAMES_LENGTH:
             self.names_length += len(quote(job.name)) + 1
-            if self.names_length <= MAX_NAMES_LENGTH or not self.jobs:
-                self.jobs.append(job)
+            if self.names_length <= MAX_NAMES_LENGTH or not self.names:
+                self.names.append(job.name)
+        self.intents.update((job.name, each) for each in job.effects if each.step == self.key.step)
 
-    def list_keys(self) -> Iterator[tuple[str, str]]:
-        """Yield the name and the key of the step for each of `jobs`, if the step is open."""
-        for job in self.jobs:
-            yield from ((job.name, each.key) for each in job.effects if each.step == self.key.step)
+    def has_different_errors(self) -> bool:
+        """Return whether the calls of an open step have failed in ways that the pattern masks."""
+        errors = {
+            _mask_name((intent.error or "").replace(intent.key, "#"), name)
+            for name, intent in self.intents.items()
+        }
+        return len(errors) > 1
 
 
 def find_causes(report: Report) -> tuple[list[Cause], int]:
@@ -98,10 +103,13 @@ def has_failed_without_result(job: Job, step: str, error: str) -> bool:
 
 
 def _to_pattern(reason: str, name: str) -> str:
-    text = reason.partition(REPR_SEPARATOR)[0].replace(repr(name), "#")
-    if not name.isdecimal():  # a job can have the name of its exit status
-        text = _mask_word(text, name)
+    text = _mask_name(reason.partition(REPR_SEPARATOR)[0], name)
     return STATUS_OR_NUMBER.sub(lambda match: match[1] or "#", text[:MAX_COMPARED_LENGTH])
+
+
+def _mask_name(text: str, name: str) -> str:
+    text = text.replace(repr(name), "#")
+    return text if name.isdecimal() else _mask_word(text, name)  # it could be an exit status
 
 
 def _mask_word(text: str, word: str) -> str:
@@ -117,8 +125,12 @@ def _mask_word(text: str, word: str) -> str:
 
 def suggest_repair(cause: Cause, queue: str | None, db: str | None) -> list[tuple[str, str]]:
     """Return the commands for a cause, each after the condition under which to run it."""
-    key, names = cause.key, [job.name for job in cause.jobs]
+    key, names = cause.key, cause.names
     is_partial = cause.count > len(names)
+    selection = ["--same-reason", *format_queue_option(queue)]
+    if key.step and is_partial and key.state == "unknown":
+        selection += "--count", str(cause.count)
+        return suggest_resolve(names[:1], key.step, key.attempt, db, *selection, is_open=True)
     if key.step:
         suggestions = suggest_resolve(names, key.step, key.attempt, db, is_open=not key.took_effect)
         prefix = f"for the first {len(names)}, " if is_partial else ""
@@ -129,19 +141,27 @@ def suggest_repair(cause: Cause, queue: str | None, db: str | None) -> list[tupl
         return [("", format_command("status", names, db=db))]
     if not is_partial:
         return [("", format_command("retry", names, db=db))]
-    options = ["--same-reason"] if queue is None else ["--same-reason", f"--queue={queue}"]
-    return [("", format_command("retry", names[:1], *options, db=db))]
+    return [("", format_command("retry", names[:1], *selection, db=db))]
+
+
+def format_queue_option(queue: str | None) -> list[str]:
+    """Return the words that pass the --queue of `leases status` on to a suggested command."""
+    return [] if queue is None else [f"--queue={queue}"]
 
 
 def suggest_resolve(
-    names: Sequence[str], step: str, attempt: int, db: str | None, *, is_open: bool
+    names: Sequence[str], step: str, attempt: int, db: str | None, *selection: str, is_open: bool
 ) -> list[tuple[str, str]]:
-    """Like `suggest_repair`, for a step that has an open intent or lacks its result."""
+    """Like `suggest_repair`, for a step that has an open intent or lacks its result.
+
+    `selection` has the options that select further jobs.
+    """
 
     def resolve(decision: str) -> str:
-        return format_command("resolve", [*names, step], "--attempt", str(attempt), decision, db=db)
+        options = "--attempt", str(attempt), *selection, decision
+        return format_command("resolve", [*names, step], *options, db=db)
 
-    if len(names) > 1:
+    if len(names) > 1 or selection:
         done = "if all took effect, and their jobs can do without the results"
         again = "if none did, and their workers are dead and no request is in flight"
         missing = "if the jobs can do without the results (or see `leases status NAME`)"

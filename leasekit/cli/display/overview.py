@@ -7,7 +7,13 @@ from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from typing import Final
 
-from leasekit.cli.display.causes import Cause, find_causes, format_suggestions, suggest_repair
+from leasekit.cli.display.causes import (
+    Cause,
+    find_causes,
+    format_queue_option,
+    format_suggestions,
+    suggest_repair,
+)
 from leasekit.cli.display.columns import (
     MIN_COLUMNS,
     elide_middle,
@@ -17,6 +23,7 @@ from leasekit.cli.display.columns import (
     truncate,
     width_of,
 )
+from leasekit.cli.display.shell import format_command
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue.status import Job, Report
 from leasekit.text import escape_unprintable
@@ -71,8 +78,10 @@ def _format_causes(
 ) -> Iterator[str]:
     """Yield the causes that fit in that many lines, and at least one."""
     causes, omitted_count = find_causes(report)
+    abbreviate = free_lines < math.inf
+    full_listing = format_command("status", (), *format_queue_option(queue), db=db) + " | more"
     for index, cause in enumerate(causes):
-        lines = ["", *_describe_cause(cause, abbreviate=free_lines < math.inf)]
+        lines = ["", *_describe_cause(cause, full_listing, abbreviate=abbreviate)]
         lines += format_suggestions(suggest_repair(cause, queue, db))
         free_lines -= _count_lines(lines)
         if index and free_lines < 1:
@@ -84,7 +93,7 @@ def _format_causes(
         yield f"and {omitted_count:,} with other reasons; use {advice} to see them"
 
 
-def _describe_cause(cause: Cause, *, abbreviate: bool) -> Iterator[str]:
+def _describe_cause(cause: Cause, full_listing: str, *, abbreviate: bool) -> Iterator[str]:
     """Yield the reason and, for an open step, the keys to look for at the receiver."""
     heading = escape_unprintable(f"{cause.count:,} {cause.key.state}: {cause.reason}")
     columns = screen_size()[0]
@@ -94,11 +103,15 @@ def _describe_cause(cause: Cause, *, abbreviate: bool) -> Iterator[str]:
         yield " " + elide_middle(heading[len(first_line) :], columns - 1)  # the cause comes last
     else:
         yield heading
-    keys = list(cause.list_keys())
-    if abbreviate and len(keys) > 1:
-        yield "  `leases status NAME` shows the key to look for at the receiver"
-    else:
-        yield from (escape_unprintable(f"  key {key} of {name!r}") for name, key in keys)
+    if has_different_errors := cause.has_different_errors():
+        yield "  their errors differ, so these jobs can need different answers"
+    if abbreviate and len(cause.intents) > 1:
+        listed = "errors, and the keys" if has_different_errors else "keys"
+        yield f"  `{full_listing}` lists the {listed} to look for at the receiver"
+        return
+    for name, intent in cause.intents.items():
+        error = f": {intent.error}" if has_different_errors else ""
+        yield escape_unprintable(f"  key {intent.key} of {name!r}{error}")
 
 
 def _count_lines(lines: list[str]) -> int:

@@ -62,6 +62,10 @@ class MorningAfterTest(PostgresMixin, test_repair_commands.MorningAfterTest):
     pass
 
 
+class OutageTest(PostgresMixin, test_repair_commands.OutageTest):
+    pass
+
+
 class ResultTest(PostgresMixin, test_payloads.ResultTest):
     pass
 
