@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import threading
 from collections.abc import Mapping
@@ -14,7 +15,9 @@ from types import (
     MemberDescriptorType,
     MethodType,
 )
-from typing import Any
+from typing import Any, Final
+
+_PLACEHOLDER: Final = getattr(functools, "Placeholder", object())  # new in Python 3.14
 
 
 def check_function(argument: str, function: object) -> None:
@@ -26,6 +29,50 @@ def check_function(argument: str, function: object) -> None:
 
 
 # ---- These functions run none of the user's code, which could evaluate a lazy object.
+
+
+def check_takes_held(subject: str, function: object) -> None:
+    """Raise TypeError if a handler or a hook would fail every job before its first line."""
+    if not may_take_one_argument(function):
+        raise TypeError(
+            f"{subject} must take one argument, the job's Held, as in `def handle(held)`; "
+            "bind any others with functools.partial"
+        )
+
+
+def may_take_one_argument(function: Any) -> bool:
+    """Return False only if `function(argument)` is certain to raise TypeError.
+
+    `inspect.signature` is slow, and believes `__wrapped__` and `__signature__`, although a
+    decorator can supply an argument. A class or a built-in function always passes.
+    """
+    count, keywords = 1, set[str]()
+    while (kind := type(function)) is not FunctionType:
+        if kind is MethodType:
+            count, function = count + 1, function.__func__
+        elif kind is partial:
+            count += sum(each is not _PLACEHOLDER for each in function.args)
+            keywords.update(function.keywords)
+            function = function.func
+        else:
+            classes = map(vars, kind.__mro__)
+            method = next((each["__call__"] for each in classes if "__call__" in each), None)
+            return type(method) is not FunctionType or _can_bind(method, count + 1, keywords)
+    return _can_bind(function, count, keywords)
+
+
+def _can_bind(function: FunctionType, count: int, keywords: set[str]) -> bool:
+    """Return whether that many positional arguments and those keywords fill each parameter once."""
+    code = function.__code__
+    positional = code.co_varnames[: code.co_argcount]
+    if count > len(positional) and not code.co_flags & inspect.CO_VARARGS:
+        return False
+    if not keywords.isdisjoint(positional[code.co_posonlyargcount : count]):
+        return False
+    required_count = max(0, len(positional) - len(function.__defaults__ or ()))
+    keyword_only = code.co_varnames[code.co_argcount : code.co_argcount + code.co_kwonlyargcount]
+    unfilled = {*positional[count:required_count], *keyword_only}
+    return not unfilled.difference(keywords, function.__kwdefaults__ or ())
 
 
 def has_type(value: object, *kinds: type) -> bool:

@@ -38,6 +38,10 @@ class Withdrawn(Exception):
         self.error, self.refusal, self.act = error, refusal, act
 
 
+class CannotCall(Exception):
+    """The step needs a call of a function that cannot take the key. No intent was stored."""
+
+
 class RefusedBefore(Exception):
     """An equal call has failed before, and other arguments or a model's reply have followed."""
 
@@ -85,19 +89,25 @@ def similar_step_error(step: str, earlier_step: str) -> GiveUp:
     )
 
 
-async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Effect:
+async def perform(
+    driver: Driver, call: Call, function: Function, check: Check | None, *, can_call: bool = True
+) -> Effect:
     """Return the step's row once it is done.
 
-    Call `function` only after committing this call's own intent.
+    Call `function` only after committing this call's own intent. Without `can_call`, raise
+    CannotCall instead of committing one.
     """
     effect = None
     # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
-    if check or call.caller.epoch > 1:
+    if check or call.caller.epoch > 1 or not can_call:
         effect = await run_fenced(driver, call, store.find)
     if effect and effect.has_open_call() and check and (confirmed := await check(effect)):
         effect = await _record(driver, call, effect, confirmed)
     if effect and effect.state == "done" and not effect.has_conflict(call):  # `begin` notes one
         return _check_arguments(call, effect)
+    is_unknown = effect is not None and effect.has_open_call() and not call.may_repeat
+    if not (can_call or is_unknown):  # `begin` reports an unknown outcome
+        raise CannotCall
 
     withdraw = partial(store.withdraw, call=call)
     effect = await run_fenced(driver, call, store.begin, settle=withdraw)

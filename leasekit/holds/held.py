@@ -60,6 +60,16 @@ class Held(_HeldFields):
     queue: str | Any = None
     _gate: WriteGate | None = None
 
+    if not TYPE_CHECKING:  # which would forget the type of each item
+
+        def __getitem__(self, index: int | slice) -> Any:
+            if isinstance(index, str):
+                raise TypeError(
+                    f"a Held has no key {index!r}; a job's input is held.payload, "
+                    f"as in held.payload[{index!r}]"
+                )
+            return super().__getitem__(index)
+
     @overload
     def effect(
         self,
@@ -137,8 +147,10 @@ class Held(_HeldFields):
             TimeoutError: `limit` has passed. The function was not called.
             ValueError: The hold does not have `once=True`, or this attempt has already used the
                 step, in a call that returned or is still running.
-            TypeError: A function that is not a coroutine function returned an awaitable. The intent
-                stays open. To bind arguments, use `functools.partial` instead of `lambda`.
+            TypeError: The step needs a call, but `function` cannot take the key. No intent is
+                stored, and without `repeat` the attempt fails even if you catch the error. Also
+                raised if a function that is not a coroutine function returned an awaitable. That
+                intent stays open. To bind arguments, use `functools.partial` instead of `lambda`.
         """
         from leasekit.holds.effect import perform_effect  # slow to import
 

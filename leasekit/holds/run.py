@@ -15,7 +15,7 @@ from leasekit.events.logger import get_logger
 from leasekit.events.model import describe_success
 from leasekit.gate.write_gate import WriteGate
 from leasekit.holds.held import Held
-from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.cancellation import Cancellation, new_limit_error
 from leasekit.lease.client import LeaseClient
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
@@ -74,7 +74,7 @@ class UserCodeRun:
 
     def expire(self) -> None:
         """Cancel the work because `limit` has passed."""
-        self._cancellation.cancel(TimeoutError(self.describe_timeout()))
+        self._cancellation.cancel(new_limit_error(self.describe_timeout()))
 
     def describe_timeout(self) -> str:
         """Return the reason for a run that has exceeded its limit."""

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import timedelta
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Row
 from leasekit.errors import MAX_DELAY_SECONDS, JobConflict, TransactionConflict
+from leasekit.events.logger import warn_once
 from leasekit.jobs import values
 from leasekit.jobs.names import check_job_name, check_queue_name
 from leases import to_seconds
 
 MAX_PRIORITY: Final = 2**31 - 1
+NO_NAME_WARNING: Final = (
+    "add() got a payload but no name, so it has added no job; unless the batch was empty, name the "
+    "job, as in add('mail/42', payload=...)"
+)
 
 
 class JobOptions(NamedTuple):
@@ -26,7 +31,7 @@ class JobOptions(NamedTuple):
 
 
 def check_new_jobs(
-    names: Iterable[str], payload: object, queue: str, delay: float | timedelta, priority: int
+    names: Collection[str], payload: object, queue: str, delay: float | timedelta, priority: int
 ) -> JobOptions:
     """Validate the arguments of `leasekit.add`, which describes them."""
     for name in names:
@@ -39,6 +44,8 @@ def check_new_jobs(
     delay_seconds = to_seconds("delay", delay)
     if delay_seconds > MAX_DELAY_SECONDS:
         raise ValueError("delay must not be longer than 100 years")
+    if not names and payload is not None:
+        warn_once(NO_NAME_WARNING)
     delay_ms = math.ceil(delay_seconds * 1000)
     return JobOptions(queue, int(priority), delay_ms, values.encode("payload", payload))
 

@@ -3,6 +3,21 @@
 from __future__ import annotations
 
 import threading
+from typing import Final
+
+LIMIT_ATTRIBUTE: Final = "_leases_is_limit"  # of a TimeoutError
+
+
+def new_limit_error(message: str) -> TimeoutError:
+    """Return the error for work that has exceeded its `limit`. Users expect exactly this type."""
+    error = TimeoutError(message)
+    vars(error)[LIMIT_ATTRIBUTE] = True
+    return error
+
+
+def is_limit_error(error: BaseException) -> bool:
+    """Return whether `error` comes from `new_limit_error`, and not from the user's code."""
+    return LIMIT_ATTRIBUTE in vars(error)
 
 
 class Cancellation:

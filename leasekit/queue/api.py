@@ -53,7 +53,8 @@ def add(
 
     Args:
         *names: Job names. A name must not be empty, contain NUL, start with `file://` or exceed 16
-            KiB in UTF-8. PostgreSQL has a lower length limit.
+            KiB in UTF-8. PostgreSQL has a lower length limit. No name is generated: a call without
+            one adds nothing, and the first such call with a payload logs a warning.
         payload: The input of each job, which its handler receives as `held.payload`. It is stored
             as JSON of at most 1 MiB, so tuples become lists and dictionary keys become strings.
         queue: Name of the queue, up to 100 characters. Only workers of this queue run the jobs.

@@ -109,9 +109,9 @@ def work(
         are not included.
 
     Raises:
-        TypeError: `function` is not callable, or is a coroutine or generator function. Also raised
-            if it returns an unstarted coroutine or generator; the job is then requeued without
-            counting the attempt.
+        TypeError: `function` or `around` cannot be called with one argument, or `function` is a
+            coroutine or generator function. Also raised if it returns an unstarted coroutine or
+            generator; the job is then requeued without counting the attempt.
         FileNotFoundError: The directory before `{name}` in `output` does not exist.
         OSError: The output could not be set up three times in a row, for example because the disk
             is full, the process has run out of file descriptors, or a psycopg connection that the

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 
 from leasekit.backends.base import Session, clock
 from leasekit.backends.retry import DATABASE_ERRORS
-from leasekit.callables import check_function
+from leasekit.callables import check_function, check_takes_held
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects.intents import list_open_intents
 from leasekit.errors import EffectUnknown, GiveUp, Retry
@@ -47,12 +47,22 @@ def by_queue(function: _Handler | Mapping[str, _Handler], queue: str) -> dict[st
     """Return the handler of each queue, given the arguments of `work`."""
     if callable(function) or not isinstance(function, Mapping):
         check_queue_name(queue)
+        check_takes_held("function", function)
         return {queue: function}
     if queue != DEFAULT_QUEUE:
         raise TypeError("queue cannot be combined with a mapping, whose keys name the queues")
     if not function:
         raise ValueError("the mapping of queues to handlers must not be empty")
-    return dict(function)
+    handlers = dict(function)
+    for name, handler in handlers.items():
+        check_takes_held(f"the handler of queue {name!r}", handler)
+    return handlers
+
+
+def _check_hook(around: object) -> None:
+    if around is not None:
+        check_function("around", around)
+        check_takes_held("around", around)
 
 
 async def _finish(held: Held, error: BaseException | None, *, is_async: bool) -> None:
@@ -114,8 +124,7 @@ def _admit_handler(held: Held, stack: ExitStack | AsyncExitStack) -> None:
 
 def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
     """Return a function that calls the handler of a job's queue, inside the hook."""
-    if around is not None:
-        check_function("around", around)
+    _check_hook(around)
     connections = django_connections.DjangoConnections()
 
     def call_handler(held: Held) -> object:
@@ -163,8 +172,7 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
 
 def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None) -> AsyncHandler:
     """Like `combine`, for coroutine functions."""
-    if around is not None:
-        check_function("around", around)
+    _check_hook(around)
     connections = django_connections.SharedDjangoConnections()
 
     async def call_handler(held: Held) -> object:

@@ -10,6 +10,7 @@ from leasekit.events.exceptions import describe_exception
 from leasekit.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
 from leasekit.jobs.lock_waits import Blockage, find_blockage
 from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
+from leasekit.lease.cancellation import is_limit_error
 
 
 class HandlerExit(NamedTuple):
@@ -57,7 +58,7 @@ def raised(error: Exception) -> HandlerExit:
         kind = VerdictKind.LACKS_RESULT
     elif blockage := find_blockage(error):
         return blocked(blockage, error)
-    elif isinstance(error, TimeoutError):  # its message says so
+    elif is_limit_error(error):  # its message says so
         summary = str(error)
     verdict = Verdict(kind, describe_exception(error, summary), delay_ms=delay_ms)
     # A traceback says nothing about a decision that no exception led to.

@@ -10,6 +10,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit.backends.urls import locate
+from leasekit.events.logger import warn_once
 from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, Terminal
 from tests.support.slow import slow
@@ -19,6 +20,12 @@ WORK: Final = f"{sys.executable} -m leasekit work"
 
 
 class AddTest(QueueCommandTestCase):
+    def test_empty_list_with_a_payload_is_validated_and_logs_nothing(self) -> None:
+        warn_once.cache_clear()
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.assertEqual(self.run_in_process("add", "--payload", "1"), (0, "", ""))
+        self.assertEqual(self.run_in_process("add", "--payload", "NaN")[0], 2)
+
     def test_names_are_read_one_per_line(self) -> None:
         self.assertEqual(self.run_in_process("add", stdin_text="a b\n\nc\r\nd"), (0, "", ""))
         self.assertEqual([name for name, *_ in self.jobs()], ["a b", "c", "d"])

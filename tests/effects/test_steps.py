@@ -7,6 +7,7 @@ import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from contextvars import copy_context
 from functools import partial
 from unittest import mock
 
@@ -328,6 +329,58 @@ class MisuseTest(EffectTestCase):
         self.assertEqual(
             [effect.step for effect in self.job().effects], ["await", "stream", "yield"]
         )
+
+
+class FunctionWithoutKeyTest(EffectTestCase):
+    def send_without_key(self):
+        self.calls.append(None)
+
+    def test_work_fails_without_an_intent_even_if_it_catches_the_error(self):
+        async def send():
+            self.calls.append(None)
+
+        for call in (
+            lambda held: held.effect("mail", self.send_without_key),
+            lambda held: asyncio.run(held.effect("mail", send)),
+        ):
+            with self.assertRaisesRegex(TypeError, "key"), self.hold() as held:
+                self.assertRaises(TypeError, call, held)
+        with self.hold() as held:
+            self.assertEqual(held.effect("mail", self.send), "receipt 1")
+
+    def test_work_can_do_without_a_repeatable_step(self):
+        with self.hold() as held:
+            self.assertRaises(TypeError, held.effect, "mail", self.send_without_key, repeat=True)
+        self.assertEqual((self.job().state, self.job().details.steps), ("done", ()))
+
+    def test_replay_and_check_need_no_function(self):
+        self.leave_intent()
+        with self.failing_hold() as held:
+            self.assertRaises(EffectUnknown, held.effect, "mail", self.send_without_key)
+        with self.failing_hold() as held:
+            self.assertEqual(held.effect("mail", self.send_without_key, check=lambda key: 7), 7)
+        with self.hold() as held:
+            self.assertEqual(held.effect("mail", self.send_without_key), 7)
+
+    def test_enclosing_step_that_catches_the_error_does_not_hide_the_call_from_a_retry(self):
+        def notify(send, key):
+            try:
+                return held.effect("mail", send)
+            except TypeError:
+                return "sorry"
+
+        with self.assertRaises(TypeError), self.hold() as held:
+            held.effect("notify", partial(notify, self.send_without_key), repeat=True)
+        with self.hold() as held:
+            result = held.effect("notify", partial(notify, self.send), repeat=True)
+        self.assertEqual(result, "receipt 1")
+
+    def test_step_is_owed_if_the_call_around_it_is_recorded(self):
+        with self.assertRaises(TypeError), self.hold() as held:
+            contexts = []
+            held.effect("delegate", lambda key: contexts.append(copy_context()))
+            contexts[0].run(self.assertRaises, TypeError, held.effect, "mail", lambda: None)
+        self.assertEqual([each.step for each in self.job().details.steps if each.owed], ["mail"])
 
 
 class ConcurrencyTest(EffectTestCase):

@@ -26,6 +26,7 @@ from leasekit import (
     status,
 )
 from leasekit.backends.urls import locate
+from leasekit.events.logger import warn_once
 from leasekit.jobs.store import JobStore
 from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
@@ -41,6 +42,14 @@ def nested(depth):
 
 
 class PayloadTest(QueueTestCase):
+    def test_payload_without_a_name_logs_one_warning(self):
+        warn_once.cache_clear()
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.assertEqual((add(), add_many({}), add("a", payload={})), (0, 0, 1))
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.assertEqual((add(payload={}), add(payload=0)), (0, 0))
+        self.assertEqual(len(logs.output), 1)
+
     @slow
     def test_values_survive_as_payloads_and_as_results(self):
         for number, value in enumerate(JSON_VALUES):

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import add, coroutines
+from leasekit import add, coroutines, hold
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
@@ -73,7 +73,31 @@ class HandlerTest(QueueTestCase):
     def test_long_reason_is_marked_as_truncated(self):
         add("a")
         self.work(mock.Mock(side_effect=TimeoutError("x" * 5000)), attempts=1)
-        self.assertEqual(self.jobs("reason"), [("x" * 4000 + "... (truncated)",)])
+        reason = ("TimeoutError: " + "x" * 5000)[:4000] + "... (truncated)"
+        self.assertEqual(self.jobs("reason"), [(reason,)])
+
+    def test_only_a_timeout_of_the_library_is_stored_without_its_type(self):
+        def handler(held):
+            if held.name == "own":
+                raise TimeoutError(message)
+            with hold("inner", limit=0.01) as inner:
+                inner.lost.wait(TIMEOUT_SECONDS)
+
+        message = "'inner' has taken longer than 0.01 s"
+        add("own", "limit")
+        self.work(handler, attempts=1)
+        self.assertEqual(self.jobs("reason"), [(f"TimeoutError: {message}",), (message,)])
+
+    def test_handler_that_expects_the_payload_is_told_where_it_is(self):
+        def handler(held):
+            items.extend([held[0], held[-1], held[:2]])
+            return held["to"]
+
+        items = []
+        add("a", payload={"to": "ada"})
+        self.work(handler, attempts=1)
+        self.assertEqual(items, ["a", None, ("a", 1)])
+        self.assertRegex(self.jobs("reason")[0][0], r"^TypeError: .*held\.payload\['to'\]")
 
     def test_stored_reason_has_no_url_password(self):
         add("a")
@@ -184,4 +208,20 @@ class InvalidHandlerTest(QueueTestCase):
     def test_invalid_handler_is_refused_before_the_database_is_opened(self):
         for handler in None, generator, async_generator:
             self.assertRaises(TypeError, self.work, handler)
+        self.assertFalse(self.db.exists())
+
+    def test_handler_or_hook_that_cannot_take_the_job_is_refused_too(self):
+        async def without_parameter():
+            pass
+
+        def work_async(handler, **options):
+            asyncio.run(coroutines.work(handler, **options))
+
+        for work, valid, invalid in (
+            (self.work, str, lambda: None),
+            (work_async, coroutine, without_parameter),
+        ):
+            self.assertRaisesRegex(TypeError, "one argument", work, invalid)
+            self.assertRaisesRegex(TypeError, "'mail'", work, {"other": valid, "mail": invalid})
+            self.assertRaisesRegex(TypeError, "around", work, valid, around=lambda: None)
         self.assertFalse(self.db.exists())

@@ -50,6 +50,9 @@ def add(argv: Sequence[str]) -> int:
     with usage_errors():
         payload = _read_payload(options.payload)
         names = options.names or read_names(options)
+        if not names:  # an empty list is ordinary here, so keep `add` from logging its warning
+            values.encode("payload", payload)
+            payload = None
         added = api.add(
             *names,
             payload=payload,

@@ -50,6 +50,10 @@ class OpenIntentTest(PostgresQueueTestCase, test_steps.OpenIntentTest):
     pass
 
 
+class FunctionWithoutKeyTest(PostgresQueueTestCase, test_steps.FunctionWithoutKeyTest):
+    pass
+
+
 class ConcurrencyTest(PostgresQueueTestCase, test_steps.ConcurrencyTest):
     pass
 
