@@ -196,7 +196,6 @@ class OutageTest(RepairTestCase):
     def test_printed_command_resolves_only_its_group(self):
         self.make_unknown(self.NAMES)
         self.make_unknown(["other/error"], error="no such address")
-        self.make_unknown(["other/step"], step="sms")
         self.make_unknown(["other/queue"], queue="urgent")
         self.make_unknown(["other/attempt"])
         resolve("other/attempt", "mail", attempt=1, again=True)
@@ -208,6 +207,18 @@ class OutageTest(RepairTestCase):
         self.assertEqual(self.names("waiting"), set(self.NAMES))
         self.assertEqual(self.run_in_process(*shlex.split(done)[1:])[0], 2)
         self.assertEqual(work(lambda held: held.effect("mail", self.fail)), [])
+
+    def test_step_that_differs_only_in_a_number_has_its_own_group(self):
+        self.make_unknown("a", step="mail/1")
+        self.make_unknown("b", step="mail/2")
+        self.run_command("leases resolve a mail/1 --attempt 1 --same-reason --count 1 --again")
+        self.assertEqual(self.names("unknown"), {"b"})
+
+    def test_large_group_in_another_state_gets_commands_that_work(self):
+        self.make_unknown(self.NAMES)
+        for name in self.NAMES:
+            cancel(name)
+        self.run_command(self.commands(self.run_in_process("status")[1])[0])
 
     def test_job_that_has_joined_the_group_prevents_any_change(self):
         self.make_unknown(self.NAMES)
@@ -230,6 +241,8 @@ class OutageTest(RepairTestCase):
         ):
             outcome = self.run_in_process("resolve", *arguments.split(), "--attempt", "1")
             self.assertEqual((outcome[0], self.names("unknown")), (2, {"a", "b"}), arguments)
+        accept = "a", "mail", "--attempt=1", "--same-reason", "--count=2", "--accept"
+        self.assertIn("usage:", self.run_in_process("resolve", *accept)[2])
 
     def test_command_on_the_terminal_lists_every_key_and_the_errors_that_differ(self):
         self.make_unknown(self.NAMES, error="delivered to {number} of 7", queue="mail")

@@ -354,9 +354,11 @@ class FunctionWithoutKeyTest(EffectTestCase):
         self.assertEqual((self.job().state, self.job().details.steps), ("done", ()))
 
     def test_replay_and_check_need_no_function(self):
-        self.leave_intent()
         with self.failing_hold() as held:
+            self.assertRaises(TimeoutError, held.effect, "mail", self.send_and_time_out)
             self.assertRaises(EffectUnknown, held.effect, "mail", self.send_without_key)
+            self.assertRaises(TypeError, held.effect, "mail", self.send_without_key, repeat=True)
+        self.assertEqual([each.attempt for each in self.job().effects], [1])
         with self.failing_hold() as held:
             self.assertEqual(held.effect("mail", self.send_without_key, check=lambda key: 7), 7)
         with self.hold() as held:
@@ -376,10 +378,13 @@ class FunctionWithoutKeyTest(EffectTestCase):
         self.assertEqual(result, "receipt 1")
 
     def test_step_is_owed_if_the_call_around_it_is_recorded(self):
+        def notify(key):
+            held.effect("mail", self.send_without_key)
+
         with self.assertRaises(TypeError), self.hold() as held:
             contexts = []
             held.effect("delegate", lambda key: contexts.append(copy_context()))
-            contexts[0].run(self.assertRaises, TypeError, held.effect, "mail", lambda: None)
+            contexts[0].run(held.effect, "notify", notify, repeat=True)
         self.assertEqual([each.step for each in self.job().details.steps if each.owed], ["mail"])
 
 
