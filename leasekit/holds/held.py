@@ -147,10 +147,11 @@ class Held(_HeldFields):
             TimeoutError: `limit` has passed. The function was not called.
             ValueError: The hold does not have `once=True`, or this attempt has already used the
                 step, in a call that returned or is still running.
-            TypeError: The step needs a call, but `function` cannot take the key. No intent is
-                stored, and without `repeat` the attempt fails even if you catch the error. Also
-                raised if a function that is not a coroutine function returned an awaitable. That
-                intent stays open. To bind arguments, use `functools.partial` instead of `lambda`.
+            TypeError: The step needs a call, but the parameters of `function` show that it cannot
+                take the key. No intent is stored, and without `repeat` the attempt fails even if
+                you catch the error. Also raised if a function that is not a coroutine function
+                returned an awaitable. That intent stays open. To bind arguments, use
+                `functools.partial` instead of `lambda`.
         """
         from leasekit.holds.effect import perform_effect  # slow to import
 
