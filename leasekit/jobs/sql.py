@@ -232,6 +232,7 @@ _IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all qu
 LIST_GIVEN_UP: Final = f"""
 SELECT name FROM leases_queue WHERE state = 'given up' AND {_IN_QUEUE} ORDER BY number
 """
+COUNT_UNKNOWN: Final = f"SELECT count(*) FROM leases_queue WHERE state = 'unknown' AND {_IN_QUEUE}"
 _WAS_COMPLETED_IN_RANGE: Final = "result IS NOT NULL AND deadline BETWEEN {earliest} AND {latest}"
 LIST_COMPLETED_PAGE: Final = f"""
 SELECT resource FROM lease WHERE resource > {{after}} AND {_WAS_COMPLETED_IN_RANGE}

@@ -9,10 +9,12 @@ from typing import Final
 
 from leasekit.backends.pool import connect
 from leasekit.backends.retry import DATABASE_ERRORS
+from leasekit.backends.urls import locate
 from leasekit.cli.display.causes import CauseKey, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
 from leasekit.cli.options import create_parser
+from leasekit.jobs.sql import COUNT_UNKNOWN
 from leasekit.queue import api
 from leasekit.queue.status import read_report
 
@@ -60,9 +62,8 @@ def retry(argv: Sequence[str]) -> int:
 
 def _note_unknown_jobs(options: RetryOptions) -> None:
     with suppress(*DATABASE_ERRORS):  # the other jobs are requeued
-        totals = read_report((), options.queue, options.db, done=False, list_jobs=False).totals
-        queues = {queue for queue, _ in totals} - {None}  # which stands for the holds
-        if count := sum(totals[queue, "unknown"] for queue in queues):
+        (rows,) = locate(options.db).read((COUNT_UNKNOWN, {"queue": options.queue})).results
+        if count := rows[0][0]:
             options.note(f"unknown jobs, which need `leases resolve`: {count}; see `leases status`")
 
 
