@@ -3,6 +3,8 @@
 import os
 import random
 import signal
+import sqlite3
+from contextlib import closing
 
 from leases import LeaseRow, SinkRow
 from tests.support.core import DatabaseTest
@@ -63,7 +65,9 @@ class KilledWriterTest(DatabaseTest):
 
     def assert_reports_are_stored(self, reports, epochs):
         """Assert that every reported change is stored, and that no epoch has decreased."""
-        self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
+        # After a kill inside a commit, the next worker can be rebuilding the WAL's index.
+        with closing(sqlite3.connect(self.path, timeout=TIMEOUT_SECONDS)) as connection:
+            self.assertEqual(connection.execute("PRAGMA integrity_check").fetchall(), [("ok",)])
         lease_rows = {row.resource: row for row in map(LeaseRow._make, self.stored())}
         sink_rows = {row.resource: row for row in map(SinkRow._make, self.stored_sink_rows())}
         for name, epoch in epochs.items():
