@@ -3,6 +3,7 @@
 import functools
 import inspect
 import unittest
+import warnings
 from functools import partial, wraps
 from itertools import product
 from types import MethodType
@@ -41,7 +42,9 @@ if hasattr(functools, "Placeholder"):
 
 def can_call(function):
     try:
-        function("argument")
+        with warnings.catch_warnings():  # Python 3.13 warns about a partial that is a `__call__`
+            warnings.filterwarnings("ignore", "functools.partial", FutureWarning)
+            function("argument")
     except TypeError:
         return False
     return True
