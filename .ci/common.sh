@@ -12,6 +12,14 @@ heading() { printf '\n==== %s s: %s\n' "$SECONDS" "$*"; }
 
 has() { command -v "$1" > /dev/null; }
 
+# once COMMAND...: run a command, unless it has already run with the virtual environment in $bin.
+declare -A finished
+once() {
+    [ -z "${finished[$bin $*]:-}" ] || return 0
+    "$@"
+    finished[$bin $*]=yes
+}
+
 # in_idle_time COMMAND...: run a check beside the later stages, at the lowest priority.
 in_idle_time() {
     finish_idle_check
@@ -54,26 +62,6 @@ must_fail() {
 apt_install() {
     apt-get update -qq &&
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" > /dev/null
-}
-
-# The tests import few of the installed modules, so compiling them all would waste time.
-pip_install() { "$bin/python" -m pip install --no-compile --quiet --disable-pip-version-check "$@"; }
-
-install_group() { pip_install --group "$1"; }
-
-create_venv() { python3 -m venv "$1" || { apt_install python3-venv; python3 -m venv "$1"; }; }
-
-# Create the virtual environment in $bin, with the group `dev` of pyproject.toml.
-install_dev() {
-    [ ! -x "$bin/pip" ] || return 0
-    create_venv "$work/venv"
-    pip_install 'pip>=25.1' # for --group
-    install_group dev
-}
-
-install_agents() {
-    install_dev
-    install_group agents
 }
 
 # conda_install PREFIX ARGUMENT...

@@ -29,7 +29,7 @@ check_oldest_psycopg() {
     local version
     version=$(sed -n 's/^postgres = .*>=\([0-9.]*\).*/\1/p' pyproject.toml)
     heading "postgres: psycopg $version"
-    pip_install --no-deps --target "$work/psycopg" "psycopg==$version"
+    unpinned pip_install --no-deps --target "$work/psycopg" "psycopg==$version"
     # It has no binary for Python 3.11 or later, so it uses the system's libpq.
     printf 'tests.integration.postgres.%s\n' test_prepared test_replication.RetryTest test_switchover.SwitchoverTest |
         PYTHONPATH="$work/psycopg" PSYCOPG_IMPL=python run_modules "$bin/python"

@@ -1,0 +1,61 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "23 4 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  readme:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: python3 test_leases.py
+      - run: python3 run_experiment.py --check results.json
+
+  default:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the tests run earlier releases
+      - uses: actions/setup-python@v6
+        with:
+          # The last one becomes python3, and is the version that the pins are for.
+          python-version: |
+            3.10
+            3.14
+            3.11
+      - run: sudo apt-get update && sudo apt-get install --yes postgresql pgbouncer
+      - run: .ci/run
+
+  newest:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14" # a framework can drop an older Python
+      - run: sudo apt-get update && sudo apt-get install --yes postgresql pgbouncer
+      - run: .ci/run newest
