@@ -17,6 +17,7 @@ import leases
 import run_experiment
 from experiment.report import markdown
 from tests.support.core import PROJECT_ROOT
+from tests.support.releases import RELEASES
 from tests.support.slow import slow
 
 SOURCE_DIRECTORIES = (
@@ -43,6 +44,7 @@ PAGE_PATTERNS = (
     "docs/*/*.md",
 )
 COMMAND = re.compile(r"(?:^ *|`|: )(?:[A-Z_]+=\S+ )*(python3 [^`\n]+)", re.MULTILINE)
+OTHER_MODULES = ("build", "unittest", "venv", "git_branch")  # the last is the reader's copy
 
 
 def pages() -> Iterator[tuple[Path, str]]:
@@ -68,19 +70,26 @@ def documents() -> Iterator[tuple[str, str]]:
 
 
 def commands(text: str) -> Iterator[list[str]]:
-    """Yield the script and arguments of each `python3 SCRIPT` command in a text."""
+    """Yield the script and arguments of each `python3` command that runs the project's code."""
     for command in COMMAND.findall(text):
         if command.startswith("python3 -c "):  # test_recipes.py runs this one
             continue
         command, *_description = re.split(r"  +| #", command)
-        command = command.replace("-m tools.servers", "tools/servers/__main__.py")
-        if command.startswith("python3 -m "):
-            continue
         command = re.sub(r"[\[\]]|\.\.\.|…", "", command)
         for part in command.split(" -- "):  # the server launcher runs a second command
-            _python, *argv = shlex.split(part)
-            if argv[0] not in ("-m", *files_of_the_reader(text)):
+            python, *argv = shlex.split(part)
+            if python != "python3":
+                continue
+            if argv[0] == "-m" and argv[1] not in OTHER_MODULES:
+                yield [script_of(argv[1]), *argv[2:]]
+            elif argv[0] not in ("-m", *files_of_the_reader(text)):
                 yield argv
+
+
+def script_of(module: str) -> str:
+    """Return the file that `python3 -m MODULE` runs."""
+    path = module.replace(".", "/")
+    return f"{path}/__main__.py" if (PROJECT_ROOT / path).is_dir() else f"{path}.py"
 
 
 def options(path: Path) -> set[str]:
@@ -90,6 +99,8 @@ def options(path: Path) -> set[str]:
     imported = [path.parent / f"{name.replace('.', '/')}.py" for name in names]
     if any(name.startswith("tests.chaos.") for name in names):  # a launcher in examples/
         imported += PROJECT_ROOT.glob("tests/chaos/*.py")
+    if path == PROJECT_ROOT / "leasekit/__main__.py":  # it imports a subcommand by its name
+        imported += PROJECT_ROOT.glob("leasekit/cli/**/*.py")
     sources = [source, *(file.read_text(encoding="utf-8") for file in imported if file.is_file())]
     return {*re.findall(r'"(--\w[\w-]*)"', "".join(sources))}
 
@@ -109,10 +120,9 @@ class DocumentedCommandsTest(unittest.TestCase):
             for script, *arguments in commands(text):
                 with self.subTest(file, script=script, arguments=arguments):
                     path = PROJECT_ROOT / script
-                    if path.parent.is_dir():
-                        self.assertTrue(path.is_file(), f"{script} does not exist")
-                        named = {argument for argument in arguments if argument.startswith("--")}
-                        self.assertLessEqual(named, options(path))
+                    self.assertTrue(path.is_file(), f"{script} does not exist")
+                    named = {argument for argument in arguments if argument.startswith("--")}
+                    self.assertLessEqual(named, options(path))
                     for argument in arguments:
                         if argument.endswith(".py") and (PROJECT_ROOT / argument).parent.is_dir():
                             self.assertTrue((PROJECT_ROOT / argument).is_file(), argument)
@@ -128,7 +138,7 @@ class DocumentedCommandsTest(unittest.TestCase):
             path for folder in SOURCE_DIRECTORIES for path in (PROJECT_ROOT / folder).glob("*.py")
         ]
         etcd_options = {"--auto-compaction-retention", "--max-request-bytes"}
-        ci_options = {"--full", "--group"}  # of .ci/run and pip
+        ci_options = {"--full", "--fix"}  # of .ci/run and ruff
         uwsgi_options = {"--lazy-apps"}
         git_options = {"--force-with-lease"}
         known = etcd_options.union(ci_options, uwsgi_options, git_options, *map(options, programs))
@@ -199,8 +209,17 @@ class CrossReferencesTest(unittest.TestCase):
 
     def test_index_lists_every_page(self):
         index = (PROJECT_ROOT / "docs" / "README.md").read_text(encoding="utf-8")
-        for path in PROJECT_ROOT.glob("docs/*/*.md"):
-            self.assertIn(f"({path.parent.name}/{path.name})", index)
+        for path in PROJECT_ROOT.glob("docs/**/*.md"):
+            name = path.relative_to(PROJECT_ROOT / "docs").as_posix()
+            if name != "README.md":
+                self.assertIn(f"({name})", index)
+
+    def test_manual_cites_only_released_versions(self) -> None:
+        first_unsafe = "0.3.0"  # a warning names every version with the fault
+        known = {*RELEASES, leases.__version__, first_unsafe}
+        for path in PROJECT_ROOT.glob("docs/**/*.md"):
+            cited = re.findall(r"(?<![\d.])0\.\d+\.0\b", path.read_text(encoding="utf-8"))
+            self.assertEqual({*cited} - known, set(), path.name)
 
     @slow
     def test_link_anchors_match_headings(self) -> None:

@@ -41,5 +41,8 @@ class LayoutTest(unittest.TestCase):
         }
         self.assertEqual(helpers, set(), "move these names to a support module")
 
-    def test_each_integration_test_is_in_the_directory_of_its_requirement(self):
-        self.assertEqual(list(TESTS.glob("integration/test_*.py")), [])
+    def test_each_integration_test_is_in_a_directory_that_a_ci_stage_runs(self):
+        script = (ROOT / ".ci/run").read_text("utf-8")
+        names = " ".join(re.findall(r"integration_modules ([a-z ]+)", script)).split()
+        directories = {path.parent for path in TESTS.glob("integration/**/test_*.py")}
+        self.assertEqual(directories, {TESTS / "integration" / name for name in names})

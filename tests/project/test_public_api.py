@@ -9,6 +9,7 @@ import subprocess
 import sys
 import unittest
 from datetime import datetime, timezone
+from importlib.util import find_spec, module_from_spec
 from pathlib import Path
 
 import leasekit
@@ -155,7 +156,10 @@ class PublicApiTest(QueueTestCase):
         self.assertIsInstance(hold.hold("a"), hold.Holding)
 
     def test_dir_lists_every_export(self):
-        self.assertLessEqual(set(leasekit.__all__), set(dir(leasekit)))
+        spec = find_spec("leasekit")
+        unused = module_from_spec(spec)  # other tests have loaded the lazy names of `leasekit`
+        spec.loader.exec_module(unused)
+        self.assertLessEqual(set(unused.__all__), set(dir(unused)))
 
     def test_exceptions_share_a_base_and_survive_pickling(self):
         arguments = {

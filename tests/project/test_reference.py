@@ -1,14 +1,15 @@
 """Compare the hand-written reference pages with the code."""
 
 import ast
+import json
 import re
 from typing import get_args
 
 import leasekit
+from leasekit.cli.commands.status import STEP_FLAGS
 from leasekit.cli.exits import ExitStatus
 from leasekit.events.logger import WARNING_KINDS
 from leasekit.events.model import EventKind
-from leasekit.events.reader import Event
 from leasekit.jobs.sql import MARK_LOST_RESULTS
 from leasekit.langgraph import turn_table
 from leasekit.sql import DDL, TABLES
@@ -21,9 +22,19 @@ def read_page(name):
     return (ROOT / "docs" / name).read_text(encoding="utf-8")
 
 
+def read_section(name, heading):
+    """Return the text of a page from one second-level heading to the next."""
+    _, text = read_page(name).split(f"\n## {heading}\n")
+    return text.partition("\n## ")[0]
+
+
+def code_spans(text):
+    return re.findall(r"`([^`\n]+)`", text)
+
+
 def first_column(text):
     """Return the code spans in the first column of all tables."""
-    return re.findall(r"`(.+?)`", " ".join(re.findall(r"(?m)^\| (.+?) \|", text)))
+    return code_spans(" ".join(re.findall(r"(?m)^\| (.+?) \|", text)))
 
 
 def string_literals():
@@ -41,23 +52,24 @@ def string_literals():
 
 
 class ReferenceTest(CommandTest):
-    def test_schemas_list_every_table_and_column(self):
-        leasekit.add("a", db=self.db)
-        for statement in *DDL, turn_table.DDL:
-            self.query(statement)
-        sections = re.findall(r"(?s)## Table `(\w+)`(.*?)(?=##)", read_page("reference/schemas.md"))
-        actual = {
-            table: [name for _id, name, *_ in self.query(f"PRAGMA table_info({table})")]
-            for (table,) in self.query("SELECT name FROM sqlite_master WHERE type = 'table'")
-        }
-        self.assertEqual({table: first_column(text) for table, text in sections}, actual)
-
-    def test_exported_names_are_those_of_the_created_tables(self):
+    def create_every_table(self):
+        """Return the columns of each table that the library can create."""
         leasekit.add("a", db=self.db)
         for statement in *DDL, turn_table.DDL, *MARK_LOST_RESULTS:
             self.query(statement)
-        created = self.query("SELECT name FROM sqlite_master WHERE type = 'table'")
-        self.assertCountEqual(TABLES, [name for (name,) in created])
+        return {
+            table: [name for _id, name, *_ in self.query(f"PRAGMA table_info({table})")]
+            for (table,) in self.query("SELECT name FROM sqlite_master WHERE type = 'table'")
+        }
+
+    def test_schemas_list_every_table_and_column(self):
+        sections = re.findall(r"(?s)## Table `(\w+)`(.*?)(?=##)", read_page("reference/schemas.md"))
+        documented = {table: first_column(text) for table, text in sections}
+        table, *columns = code_spans(read_section("reference/schemas.md", "After `leases salvage`"))
+        self.assertEqual(documented | {table: columns}, self.create_every_table())
+
+    def test_exported_names_are_those_of_the_created_tables(self):
+        self.assertCountEqual(TABLES, self.create_every_table())
 
     def test_schemas_show_the_published_ddl(self):
         script = "".join(f"{statement};\n" for statement in DDL)
@@ -69,10 +81,32 @@ class ReferenceTest(CommandTest):
         self.assertIn(f"currently {version}.", read_page("reference/schemas.md"))
 
     def test_every_state_and_json_key_is_defined(self):
-        leasekit.add("a", db=self.db)
-        counts, (job,) = leasekit.status(db=self.db)
-        defined = first_column(read_page("reference/job-states.md"))
-        self.assertLessEqual({*counts, *job._fields}, {*defined})
+        def fail(key):
+            raise TimeoutError
+
+        # An unknown job and an ended hold have all the optional keys, except the flags of a step.
+        leasekit.add("job", db=self.db)
+        with self.assertLogs("leasekit"):
+            leasekit.work(lambda held: held.effect("mail", fail), attempts=1, db=self.db)
+        with leasekit.hold("hold", db=self.db):
+            pass
+        report = json.loads(self.run_in_process("status", "--json", "job", "hold")[1])
+        (job,), (ended,) = report["jobs"], report["ended"]
+        (effect,), details = job["effects"], job["details"]
+        (step,) = details["steps"]
+
+        states = first_column(read_section("reference/job-states.md", "States"))
+        self.assertCountEqual([*report["counts"], ended["state"]], states)
+        section = read_section("reference/job-states.md", "JSON status format")
+        self.assertLessEqual({*report}, {*code_spans(section)})
+        self.assertCountEqual(job | ended, first_column(section))
+        (effects_row,) = re.findall(r"(?m)^\| `effects` \|.*", section)
+        self.assertLessEqual({*effect}, {*code_spans(effects_row)})
+        for keys, name in (details, "`Details`"), ([*step, *STEP_FLAGS], "`StepStatus`"):
+            self.assertCountEqual(keys, first_column(read_section("reference/leasekit.md", name)))
+        event_keys = first_column(read_section("reference/events.md", "JSON format"))
+        self.assertCountEqual(details["history"][0], event_keys)
+        self.assertCountEqual(details["last_error"], [*event_keys, "traceback"])
 
     def test_every_event_kind_is_listed_with_its_log_level(self):
         page = read_page("reference/events.md")
@@ -83,14 +117,15 @@ class ReferenceTest(CommandTest):
         )
 
     def test_every_key_of_an_event_is_defined(self):
-        section = read_page("reference/events.md").partition("## JSON format")[2]
-        self.assertEqual(first_column(section), [*Event._fields])
+        with leasekit.hold("a", db=self.db):
+            event = json.loads(self.run_in_process("log", "--json")[1])
+        self.assertEqual(first_column(read_section("reference/events.md", "JSON format")), [*event])
 
     @slow
     def test_every_exit_status_and_variable_is_listed(self):
         page = read_page("reference/cli.md")
         self.assertEqual({*map(int, re.findall(r"(?m)^\| (\d+) \|", page))}, {0, 1, *ExitStatus})
-        variables = {text for text in string_literals() if re.fullmatch(r"LEASES?_[A-Z]+", text)}
+        variables = {text for text in string_literals() if re.fullmatch(r"LEASES?_[A-Z_]+", text)}
         self.assertEqual({name for name in first_column(page) if "LEASE" in name}, variables)
 
     @slow

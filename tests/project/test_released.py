@@ -252,11 +252,12 @@ class ReleasedManualTest(ExampleTest):
     @requires_leasekit_sql
     def test_python_examples_of_the_latest_releases(self):
         guides = "docs/guides/python.md", "docs/guides/queue.md"
+        recent = list(RELEASES)[list(RELEASES).index("0.21.0") :]
         # An example in the README of 0.20.0 kills its own process.
         pages = (
             ("0.15.0", "README.md"),
             *product(("0.15.0", "0.20.0"), guides),
-            *product(("0.21.0", "0.22.0"), ("docs/guides/hold.md", "docs/guides/queue.md")),
+            *product(recent, ("docs/guides/hold.md", "docs/guides/queue.md")),
         )
         for version, page in pages:
             root = extract_release(version)
