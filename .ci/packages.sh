@@ -27,6 +27,8 @@ install_ruff() {
 
 # install_group NAME: install a dependency group of pyproject.toml.
 install_group() {
+    python3 -c "import sys; sys.exit(sys.version_info < (${PINNED_PYTHON/./, }))" ||
+        { echo "$PINS requires Python $PINNED_PYTHON or later as python3" >&2; exit 1; }
     once create_venv
     once pip_install 'pip>=25.1' # for --group
     once pip_install --group "$1"

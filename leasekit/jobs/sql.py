@@ -408,7 +408,7 @@ _SHOWN_STATE: Final = """CASE
     ELSE 'free again'
 END"""
 _READY_SINCE: Final = "CASE WHEN due > 0 THEN due ELSE ready_at END"
-# NULL unless a worker could take the job, and 0 if a release before 0.12.0 added it.
+# NULL unless a worker could take the job, and 0 if version 0.7.0 or earlier added it.
 _DUE_SINCE: Final = f"""CASE
     WHEN lease.result IS NOT NULL OR state <> 'open' THEN NULL
     WHEN deadline > {{now}} OR due > {{now}} THEN NULL

@@ -34,7 +34,7 @@ def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgument = N
     Returns:
         What the handler returned, or what the command wrote to `$LEASE_RESULT`, decoded from JSON.
         `None` if the command wrote nothing, or if the job was completed by `hold(once=True)` or by
-        a release before 0.12.0.
+        version 0.7.0 or earlier.
 
     Raises:
         JobNotFound: No job has this name.

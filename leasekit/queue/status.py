@@ -84,7 +84,7 @@ class Job(_JobFields):
         priority: The job's priority. 0 if the name is not a job.
         due_seconds: For how long a worker could have taken the job: the seconds since it was added,
             its delay ended or its lease expired. 0 if it is not due, or is running. `math.inf` if
-            a release before 0.12.0 added it, and did not store that time.
+            version 0.7.0 or earlier added it, and did not store that time.
         effects: An `UnknownEffect` for each step that keeps the name from finishing. It is empty
             while the name is running or held, because a call may still be in progress.
         details: A `Details` with the payload, the result, all steps, the errors and the recent
