@@ -27,9 +27,10 @@ parts (default: all):
   history        throughput with history relative to throughput without it
   log            time to look up one name, in a large history relative to a small one
 
-The jobs are empty, so only the cost of the queue is measured. Every queue syncs its commits to
-disk. The candidates run in alternating rounds, and each result is the median of the rounds,
-followed by their range. Measurements whose requirements are missing are reported and skipped.
+The jobs are empty, so only the cost of the queue is measured. `threads` and `procrastinate` also
+run jobs that sleep for 5 and 50 ms. Every queue syncs its commits to disk. The candidates run in
+alternating rounds, and each result is the median of the rounds, followed by their range.
+Measurements whose requirements are missing are reported and skipped.
 
 Timings do not affect the exit status. It is 1 if a worker fails, if a job does not run exactly
 once or is not stored as done, or if the history does not have the expected events.

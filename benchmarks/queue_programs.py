@@ -8,6 +8,8 @@ A queue's program runs between `PROLOGUE` and `EPILOGUE`, and defines three func
     drain()       calls `wait_for_start()`, and then runs jobs that call `record(name)`
     count_done()  returns how many of the jobs are stored as done
 
+In the programs that run jobs concurrently, each job first sleeps for `job_seconds`, unless it is 0.
+
 leasekit's programs define only `drain`, because the parent process can call leasekit directly.
 """
 
@@ -18,6 +20,7 @@ import json, os, sys, time
 
 request = json.loads(sys.stdin.readline())
 db, names, options = request["db"], request["names"], request["options"]
+job_seconds = request["job_seconds"]
 handled = []
 cpu_at_start = 0.0
 
@@ -60,6 +63,8 @@ from leasekit import status, work
 def handler(held):
     if "output" in options:
         held.output.write_text("x")
+    if job_seconds:
+        time.sleep(job_seconds)
     record(held.name)
 
 def drain():
@@ -79,6 +84,8 @@ from leasekit import status
 from leasekit.coroutines import work
 
 async def handler(held):
+    if job_seconds:
+        await asyncio.sleep(job_seconds)
     record(held.name)
 
 def drain():
@@ -94,6 +101,8 @@ huey = SqliteHuey(filename=db, fsync=True, timeout=60)
 
 @huey.task()
 def job(name):
+    if job_seconds:
+        time.sleep(job_seconds)
     record(name)
 
 def enqueue():
@@ -145,6 +154,8 @@ app = App(connector=PsycopgConnector(conninfo=db, min_size=pool_size, max_size=p
 
 @app.task(name="job")
 async def job(name):
+    if job_seconds:
+        await asyncio.sleep(job_seconds)
     record(name)
 
 def with_open_app(function):

@@ -48,6 +48,7 @@ def run_jobs(
     *,
     options: Mapping[str, object] | None = None,
     processes: int = 1,
+    job_seconds: float = 0,
     has_delayed_jobs: bool = False,
 ) -> Run:
     """Add and run the jobs `names`. Exit unless each ran once and is stored as done.
@@ -58,12 +59,19 @@ def run_jobs(
         names: The jobs to add.
         options: Keyword arguments for the queue's worker.
         processes: The number of worker processes.
+        job_seconds: How long each job sleeps.
         has_delayed_jobs: Whether a single leasekit worker must be stopped, because it would wait
             for delayed jobs. It exits in an extra job, by which time it has completed the others.
     """
     stop_name = f"{names[-1]}-stop" if has_delayed_jobs else None
     request = json.dumps(
-        {"db": database.address, "names": names, "options": options or {}, "stop_name": stop_name}
+        {
+            "db": database.address,
+            "names": names,
+            "options": options or {},
+            "job_seconds": job_seconds,
+            "stop_name": stop_name,
+        }
     )
     is_leasekit = program in (LEASEKIT, LEASEKIT_ASYNCIO, LEASEKIT_WITHOUT_HISTORY)
     if is_leasekit:

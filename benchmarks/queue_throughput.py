@@ -23,6 +23,7 @@ from benchmarks.queue_rounds import (
 from benchmarks.queue_runs import job_names, run_jobs
 
 CONCURRENCY: Final = 8
+JOB_MILLISECONDS: Final = 0, 5, 50  # how long the concurrent jobs sleep
 
 
 def compare_processes(settings: QueueSettings) -> None:
@@ -47,21 +48,35 @@ def compare_threads(settings: QueueSettings) -> None:
     print(f"threads: throughput on SQLite with {CONCURRENCY} threads in one process")
     queues = {"leasekit": programs.LEASEKIT, "huey": programs.HUEY}
     with sqlite_databases() as new_database:
-        rates = _measure_rates(queues, new_database, settings, options={"concurrency": CONCURRENCY})
-    print_result("leasekit / huey", ratios(rates["leasekit"], rates["huey"]))
+        _compare_concurrent(queues, new_database, settings)
 
 
 def compare_procrastinate(settings: QueueSettings) -> None:
     """Compare the threaded and the asyncio worker on PostgreSQL with procrastinate."""
     require_package("procrastinate")
-    ours = {"leasekit threads": programs.LEASEKIT, "leasekit asyncio": programs.LEASEKIT_ASYNCIO}
-    queues = {**ours, "procrastinate": programs.PROCRASTINATE}
+    queues = {
+        "leasekit threads": programs.LEASEKIT,
+        "leasekit asyncio": programs.LEASEKIT_ASYNCIO,
+        "procrastinate": programs.PROCRASTINATE,
+    }
     with postgres_databases() as new_database:
         print(f"procrastinate: throughput on PostgreSQL at concurrency {CONCURRENCY}")
-        rates = _measure_rates(queues, new_database, settings, options={"concurrency": CONCURRENCY})
-    for name in ours:
-        speedups = ratios(rates[name], rates["procrastinate"])
-        print_result(f"{name} / procrastinate", speedups)
+        _compare_concurrent(queues, new_database, settings)
+
+
+def _compare_concurrent(
+    queues: Mapping[str, str], new_database: DatabaseFactory, settings: QueueSettings
+) -> None:
+    """Compare one concurrent worker of each queue with the last queue's, for each length of job."""
+    *ours, peer = queues
+    options = {"concurrency": CONCURRENCY}
+    for milliseconds in JOB_MILLISECONDS:
+        print(f" jobs of {milliseconds} ms")
+        rates = _measure_rates(
+            queues, new_database, settings, options=options, job_seconds=milliseconds / 1000
+        )
+        for name in ours:
+            print_result(f"{name} / {peer}", ratios(rates[name], rates[peer]))
 
 
 def _measure_rates(
@@ -71,12 +86,20 @@ def _measure_rates(
     *,
     options: Mapping[str, object] | None = None,
     processes: int = 1,
+    job_seconds: float = 0,
 ) -> dict[str, list[float]]:
     """Print and return the jobs per second of each queue's program, on a new database per run."""
 
     def measure_rate(program: str) -> float:
         names = job_names(settings.throughput_jobs)
-        run = run_jobs(program, new_database(), names, options=options, processes=processes)
+        run = run_jobs(
+            program,
+            new_database(),
+            names,
+            options=options,
+            processes=processes,
+            job_seconds=job_seconds,
+        )
         return 1 / run.seconds_per_job
 
     candidates = {name: partial(measure_rate, program) for name, program in queues.items()}
