@@ -593,7 +593,9 @@ class ResultTest(ValueTestCase):
         for _ in range(2):
             self.assertEqual(repr(self.pay(Meeting, meeting)), repr(meeting))
         self.assert_replays(set[datetime.datetime], {start.replace(day=1)})
-        self.assert_replays(datetime.datetime, datetime.datetime.min.replace(tzinfo=start.tzinfo))
+        # This time overflows in UTC. A city's offset in year 1 differs between databases.
+        earliest = datetime.datetime.min.replace(tzinfo=ZoneInfo("Etc/GMT-1"))
+        self.assert_replays(datetime.datetime, earliest)
 
     @slow
     def test_json_result_stays_as_it_is_whatever_the_annotation(self):
