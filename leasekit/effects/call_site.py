@@ -9,7 +9,13 @@
 Suppose that the attempt ends before the email is sent. The next one replays "delegate" without
 running its function, so the job would be done without the email. A LangGraph task that a saver has
 recorded is skipped in the same way. The email's step is therefore stored as *owed*: it has an open
-intent until some attempt makes the call.
+intent until some attempt makes the call. Such a call is owed if it:
+
+- Was never awaited, or could not start.
+- Has failed the attempt, or has raised the exception with which the handler ends.
+- Was still running at a shutdown or at `limit`, or is an asynchronous tool that outlasted the wait.
+- Was running when its caller was recorded, or started later, and has no result at a crash, a
+  takeover or `cancel`.
 
 An attempt that crashes stores nothing more. A running call is therefore owed *provisionally*,
 before its caller is recorded, and the attempt waives that once it can do without the call.

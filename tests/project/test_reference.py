@@ -17,6 +17,35 @@ from tests.project.documentation import code_blocks
 from tests.support.commands import ROOT, CommandTest
 from tests.support.slow import slow
 
+# The messages in the troubleshooting page that a database or its driver writes.
+FOREIGN_MESSAGES = {
+    "database or disk is full",
+    "table leases_job has no column named",
+    "no such index: leases_job_due",
+    "file is not a database",
+    "database disk image is malformed",
+    "can only be used in that same thread",
+    "password authentication failed",
+    "no password supplied",
+    'schema "jobs" does not exist',
+    'relation "leases_retention" does not exist',
+    'column "state" does not exist',
+    'column "name" does not exist',
+    "permission denied for table leases_job",
+    "index row size",
+    "index row requires",
+    "canceling statement due to lock timeout",
+    "statement pooling mode",
+    "user name is empty",
+    "request is too large",
+    "received message larger than max",
+    "database space exceeded",
+}
+# The start of a command or other code on that page. Any other span with a space is a message.
+CODE = re.compile(
+    r"(leases|resolve|etcdctl|find|git|lsof|set|sh|ulimit|ALTER|CREATE) |with connection$|\w+[(\[]"
+)
+
 
 def read_page(name):
     return (ROOT / "docs" / name).read_text(encoding="utf-8")
@@ -132,8 +161,12 @@ class ReferenceTest(CommandTest):
     @slow
     def test_troubleshooting_quotes_real_messages(self):
         page = read_page("operations/troubleshooting.md")
-        own_messages = page.partition("## Messages from the database")[0]
+        own_messages, database_messages = page.split("## Messages from the database")
         source = "\n".join(string_literals())
         fragments = first_column(own_messages)
         self.assertGreater(len(fragments), 30)
+        self.assertLessEqual(FOREIGN_MESSAGES, {*first_column(database_messages)})
+        fragments += {*first_column(database_messages)} - FOREIGN_MESSAGES
+        phrases = {span for span in code_spans(page) if " " in span and not CODE.match(span)}
+        fragments += phrases - FOREIGN_MESSAGES - {*fragments}
         self.assertEqual([fragment for fragment in fragments if fragment not in source], [])
