@@ -2,6 +2,40 @@
 
 A plain effect needs none of it. The layers for agents fill most of the fields, but any process can
 read and change a step, so the format is defined here. Released workers must be able to read it.
+
+The column `call_id` of `leases_effect` starts with the ID of the latest call. If the step has a
+`Binding`, a space and a JSON array of three items follow:
+
+    ID [{"order": DIGEST, "return": "Receipt"}, [REFUSAL, ..., [null, "", "", NOTES]], false]
+
+1. The digest of each compared argument in the latest intent. If the result was not returned as
+   JSON, the key "return" has the name of its class.
+2. The refused calls, each as an array of the fields of `Refusal`. A last entry can have null in
+   place of the arguments, and then holds the notes.
+3. Whether `resolve --accept` has let any arguments replay the result.
+
+The notes are an object with the fields of `Binding` from `details` on. Empty ones are omitted:
+
+    details         Digests of what the arguments have besides their JSON.
+    conflict_epoch  The latest epoch that had a conflict.
+    positions       The numbers that LangGraph has given to the step's interrupts, subgraphs and
+                    `@task` calls, by task.
+    once_per        Those arguments with the names of their types, unless the step's name shows
+                    them.
+    omitted         The unset fields and the time zones of the result.
+    is_owed         Whether a retry can skip the step, so that `resolve --again` does not clear it.
+    is_provisional  Whether the attempt that made the call can still undo `is_owed`.
+    tick            Orders the intents and a model's replies within one epoch.
+    request         For a model's call, an array of the fields of `ModelRequest`.
+    identity        Tells a tool's latest call from equal ones.
+    place           A digest of the call and the LangGraph task around the step.
+    marks           The supersteps and tasks of a turn that have called the step.
+    retry_epoch     The epoch up to which `resolve --again` has ended the replay of its failures.
+    act             For a call under `require_replay`, an array of the fields of `Act`.
+
+The step of a model's call is named "model/DIGEST/NUMBER". The digest covers the enclosing tool, the
+LangGraph task's position, the URL, and the body without its tools' outputs and the times in its
+instructions. `leasekit.agents.stored_replies` defines its result.
 """
 
 from __future__ import annotations
@@ -79,12 +113,12 @@ class ModelRequest(NamedTuple):
     parts: Digests  # that can vary, by the digests of their descriptions
     place: str  # see `recording.Place`
     task_ids: TaskIds
-    answer_count: int  # see `langgraph_internals.Task`
+    answer_count: int  # of its task; see `langgraph_internals.Task`
     enclosing: list[str]  # the digests of the steps around it
     refusals: Mapping[str, Refusal]  # that the reply has answered, by the identity of each call
     failures: Mapping[str, Refusal]  # likewise, but replayed only if a step has started since
     tool_names: Mapping[str, str]  # by the ID of each call, if the server can keep the history
-    topic: str = ""  # see `requests.ParsedRequest`
+    topic: str = ""  # a digest of its settings and the user's texts; see `requests.ParsedRequest`
     continues: str = ""  # the step of the reply before it in its conversation, if that is known
     seconds: float = 0  # until the reply was complete
     waits_for: str = ""  # the step of the last other reply in that time
@@ -93,7 +127,7 @@ class ModelRequest(NamedTuple):
 class SavedTask(NamedTuple):
     """A task that its saver lets a retry skip, named alike in every attempt."""
 
-    thread: str  # a digest
+    thread: str  # a digest of the saver's class and the thread
     superstep: str  # of the outermost graph
     position: str  # a digest
 
@@ -115,7 +149,7 @@ class Act(NamedTuple):
     """Marks a step that later attempts must reach; see `replay_rule`."""
 
     enclosing: list[str]  # the digests of the steps around it
-    task: Sequence[str] | None  # a `SavedTask`
+    task: Sequence[str] | None  # a `SavedTask`, if a saver can skip the call's LangGraph task
     task_ids: TaskIds
     may_resume: bool = False  # whether, once the step is cleared, another call is no new act
     departure_epoch: int = 0  # of an attempt that has skipped it, until a later one reaches it
