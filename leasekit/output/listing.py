@@ -4,6 +4,14 @@ The fence needs every staging directory whose `mkdir` returned before the listin
 queues an inotify event before `mkdir` or `rename` returns, so one listing plus all later events
 gives that set. Other holders need not cooperate. Whenever an event may have been missed, the index
 is discarded and the folder is listed.
+
+Only a queue worker keeps an index. It still lists the folder for each job in these cases:
+
+- The folder has fewer than MIN_ENTRIES entries.
+- The system is not Linux, or inotify is unavailable or has reached its per-user limits.
+- The file system is not one of LOCAL_FILE_SYSTEMS.
+- The folder has more than MAX_NAMES staging directories.
+- The worker alternates among more than MAX_FOLDERS large folders.
 """
 
 from __future__ import annotations

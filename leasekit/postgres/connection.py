@@ -11,6 +11,11 @@ The next transaction reconnects. Waiting for an unavailable server is left to th
 
 A primary that was closed to writes counts as unavailable; see `read_only`. A commit returns only
 when the synchronous standbys have all that its transaction read; see `leasekit.replication`.
+
+The server lets a hold or a worker run a statement, or idle in a transaction, for its busy timeout,
+but at least MIN_STATEMENT_TIMEOUT_SECONDS. Both limits double after a slow transaction: the idle
+one up to MAX_SLOW_FACTOR times as long, and that of a statement up to MAX_SLOW_STATEMENT_SECONDS.
+The client waits RESPONSE_MARGIN_SECONDS longer than the statement's limit for a silent server.
 """
 
 from __future__ import annotations
