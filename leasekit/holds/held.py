@@ -241,16 +241,16 @@ class Held(_HeldFields):
         return partial(wrapper.make_tool, gate, options)
 
     def require_replay(self, *, wait: float | timedelta = 30) -> None:
-        """Give the work up if an attempt leaves the path on which an earlier one has acted.
+        """Give the work up if an attempt skips a tool or an effect that an earlier one has called.
 
             def answer_ticket(held):
                 held.require_replay()
                 return agent.run_sync(held.payload).output
 
         Call it before the first step, in a queue job or a hold with `once=True`. It needs no
-        `await`. From then on, the attempt neither starts a new act nor succeeds until it has
-        reached every act of the earlier attempts. An *act* is a done or open call of a tool or an
-        effect without `repeat`. An attempt that breaks this rule ends with `GiveUp`, even if a
+        `await`. The rule applies to *acts*: done or open calls of a tool or an effect without
+        `repeat`. The attempt neither starts a new act nor succeeds until it has reached every act
+        of the earlier attempts. An attempt that breaks this rule ends with `GiveUp`, even if a
         framework catches that exception.
 
         A replayed call stands for the acts inside it, and a saved LangGraph node for its own. A

@@ -306,33 +306,36 @@ def resolve(
         resolve("invoice/42", "mail", attempt=1, again=True)
 
     Once a job has no open intent left, it is requeued with its attempt count reset, unless it was
-    cancelled. Repeating a call changes nothing: it succeeds, or fails if the step has moved on.
+    cancelled. Repeating `resolve` changes nothing: it succeeds, or fails if the step has moved on.
 
     Args:
         name: Name of the job, or of a hold with `once=True`.
         step: Name of the step.
         attempt: The number of the step's latest call, as `status` and `EffectUnknown` report it. It
-            keeps a late or repeated call from resolving a later attempt. It is not `Held.attempt`.
+            keeps a late or repeated `resolve` from settling a later call. It is not `Held.attempt`,
+            which counts the attempts at the job.
         done: The step took effect, and this is its result: JSON of at most 1 MiB, or `None`. It can
             also replace a result that could not be stored. Until the name is done, any value but
             `None` can correct a result that `resolve` supplied.
         again: The step did not take effect, so the next attempt may call it, with the same key.
             This is safe only if the earlier worker and its children are dead, and no request is in
             flight. A step that took effect accepts this only if it has `repeat=True` and its result
-            could not be stored, or if it has a model's reply on which no tool or effect can have
-            acted. That reply is then discarded.
+            could not be stored, or if it has a model's reply on which no call of a tool or an
+            effect can be based. That reply is then discarded.
         accept: After a `ToolConflict` or a conflict of a model's request, replay the step's
             recorded result whatever the arguments are. No call is repeated, so the new arguments
-            never take effect. For a step that is owed, let the work finish without its call. For
-            one that `Held.require_replay` has found skipped, let the work take its new path, whose
-            calls then act in addition to the skipped ones.
+            never take effect. For a step that is *owed*, which means that the work must still call
+            it, let the work finish without that call. For one that `Held.require_replay` has found
+            skipped, let the work take its new path, whose calls then take effect in addition to the
+            skipped ones.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:
         TypeError: Not exactly one of `done`, `again` and `accept` was given, or JSON cannot
             represent a type in `done`.
-        ValueError: The step was never started, is at another attempt, or has a result that cannot
-            be replaced. With `accept`, it is not owed, skipped or the finished step of a tool.
+        ValueError: The step was never started, it has a result that cannot be replaced, or
+            `attempt` is not the number of its latest call. With `accept`, it is not owed, skipped
+            or the finished step of a tool.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)

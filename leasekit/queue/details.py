@@ -41,8 +41,11 @@ class StepStatus(_StepFields):
         attempt: The number of its latest call, from 1, which `resolve` requires.
         result: The recorded result, decoded from JSON, or `None`.
         error: How its latest call failed, or why its result was not stored. Otherwise `None`.
-        repeat: Whether it was last used with `repeat=True`, unless it is open and a retry can skip
-            it.
+        repeat: Whether the step was last used with `repeat=True`, so that the work can call it
+            again while it is open, and can finish without its result. The value becomes false if
+            the step is left unfinished inside a tool, an effect or a LangGraph node whose result
+            is recorded. A retry would not run that code again, so the work must not finish until
+            the step is settled.
         supplied: Whether the result came from `resolve`, which can then correct it.
         conflict: Whether the latest attempt has called the step's tool or model with other
             arguments, and `resolve` has not accepted that. It is not part of the tuple.
@@ -50,10 +53,11 @@ class StepStatus(_StepFields):
             must still make that call. It is not part of the tuple either, nor are the next three.
         reply: Whether the result is a model's reply, which a client of `leasekit.agents` has
             compressed.
-        discardable: Whether it is one of the latest three replies, and no tool or effect can have
-            acted on it, so that `resolve` accepts `again` while the work is not running or done.
-        skipped: Whether it is the last act that the latest attempt has skipped under
-            `Held.require_replay`, and `resolve` has not accepted that.
+        discardable: Whether it is one of the latest three replies, and no call of a tool or an
+            effect can be based on it, so that `resolve` accepts `again` while the work is not
+            running or done.
+        skipped: Whether the latest attempt has skipped it although `Held.require_replay` requires
+            it, and `resolve` has not accepted that. Of several such steps, only the last is marked.
     """
 
     conflict: bool = False

@@ -55,27 +55,24 @@ def work(
     during the attempt and can record that. Completion is recorded once, and a stale worker cannot
     overwrite its successor's result or file.
 
-    An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
-    required output, or if its worker dies. It also fails if `function` calls `sys.exit()`, or
-    returns while a fenced transaction is open or an effect is unfinished. The job is retried with
-    exponential backoff (1 s, 4 s, 16 s and so on, up to an hour), and is given up when it has no
-    attempts left. Failures and lost leases are logged as warnings on the `leasekit` logger instead
-    of being raised. A handler can also raise `Retry` to run again later without using an attempt,
-    or `GiveUp` to skip the remaining attempts.
+    An attempt fails if, for example, `function` raises an exception, exceeds `limit` or does not
+    create the required output, or if its worker dies. The job is retried with exponential backoff
+    (1 s, 4 s, 16 s and so on, up to an hour), and is given up when it has no attempts left.
+    Failures and lost leases are logged as warnings on the `leasekit` logger instead of being
+    raised. A handler can also raise `Retry` to run again later without using an attempt, or
+    `GiveUp` to skip the remaining attempts.
 
     On Ctrl-C, or when a signal handler raises `SystemExit`, the worker sets `held.lost` and waits
     for the running handlers to end. It requeues their jobs without counting the attempts, whatever
     they return, and the exception propagates.
 
     With `grace`, SIGTERM first stops new claims and gives the running jobs that long to finish. The
-    worker then stops as on Ctrl-C, and calls the program's own SIGTERM handler if there is one. A
-    worker with `forever` returns, and any other raises `SystemExit(143)`. Without `grace`, a worker
-    on the main thread with `forever` or `concurrency` above 1 behaves as with `grace=0`, unless the
-    program handles SIGTERM. Otherwise, an unhandled SIGTERM counts as the worker's death.
+    worker then stops as on Ctrl-C, and calls the program's own SIGTERM handler if there is one. For
+    SIGTERM without `grace`, see docs/guides/services.md.
 
-    A database outage does not count against `attempts`, unless another worker takes the job over,
-    or it holds up two attempts in a row until their `limit`. The worker waits up to an hour for a
-    database that is locked, full or unavailable, and then raises the database's error.
+    The worker waits up to an hour for a database that is locked, full or unavailable, and then
+    raises the database's error. For every way in which an attempt can end, and whether it counts
+    against `attempts`, see docs/reference/job-states.md.
 
     Args:
         function: The handler, called with a `Held` for each attempt. It must finish its work before

@@ -62,7 +62,7 @@ def add(
     Args:
         connection: A connection or session of the database that has the queue.
         *names: Job names.
-        payload: The input of each job, as JSON of at most 1 MiB.
+        payload: The input of each job. It is stored as JSON of at most 1 MiB.
         queue: Name of the queue.
         delay: Seconds from this call until the jobs become due.
         priority: Of the jobs that are due, those with the highest priority run first.

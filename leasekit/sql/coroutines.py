@@ -42,7 +42,7 @@ async def add(
     Args:
         connection: A connection or session of the database that has the queue.
         *names: Job names.
-        payload: The input of each job, as JSON of at most 1 MiB.
+        payload: The input of each job. It is stored as JSON of at most 1 MiB.
         queue: Name of the queue.
         delay: Seconds from this call until the jobs become due.
         priority: Of the jobs that are due, those with the highest priority run first.
@@ -94,7 +94,7 @@ async def record_once(connection: object, held: Held, step: str) -> bool:
         step: Identifies the step within the job.
 
     Returns:
-        False if any attempt has committed this step, and otherwise True.
+        False if any attempt has committed this step, including the current one, and otherwise True.
     """
     return await protocol.record_once(adapt(connection, is_async=True), held, step)
 

@@ -105,7 +105,8 @@ def check_replay(
 
     This finds a step or a prompt that differs between attempts, even with a scripted model. Both
     attempts run as in `run_job`, with a temporary database. `Held.require_replay`, if the handler
-    calls it, waits for at most a second, and also makes the retry fail if it skips an act.
+    calls it, waits for at most a second, and also makes the retry fail if it skips a call of a
+    tool or an effect without `repeat`.
 
     The retry runs nothing inside a saved LangGraph node or a recorded call. Therefore test a graph
     without its saver, and a sub-agent directly.

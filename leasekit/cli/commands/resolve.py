@@ -20,7 +20,8 @@ NAME [NAME ...] STEP --attempt N
                       [--same-reason --count N [--queue Q]]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
-the step, its key and its attempt. Look for the key at the receiver first.
+the step, its key and the number of its latest call. Look for the key at the
+receiver first.
 
 Once a job has no such effect left, it is requeued with its attempt count reset,
 unless it was cancelled. After resolving a `run --once`, run it again yourself.
@@ -30,8 +31,8 @@ correct one that it supplied earlier. Neither permits another call."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the outcome is recorded
-    2  invalid arguments, --count does not match, or the step was never started,
-       is at another attempt or has a result that cannot be replaced
+    2  invalid arguments, --count does not match, the step was never started or
+       has a result that cannot be replaced, or --attempt is not its latest call
   125  database error
 
 example:
