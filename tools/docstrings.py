@@ -1,11 +1,13 @@
-"""Render Google-style docstrings as Markdown, and reject incomplete ones."""
+"""Read the entries of the reference from Google-style docstrings, and reject incomplete ones."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterator
 
 import griffe
+
+from tools.entries import Entry, Row, Section
 
 MAX_SIGNATURE_WIDTH = 88
 # Internal names that appear in public signatures, and what they mean to a caller.
@@ -34,23 +36,22 @@ def resolve(member: griffe.Object | griffe.Alias) -> griffe.Object:
     return member.final_target if isinstance(member, griffe.Alias) else member
 
 
-def render(
+def read_entries(
     item: griffe.Object,
+    path: str,
     title: str,
     level: int,
     *,
     strict: bool = True,
     documented: Container[str] = (),
-) -> Iterator[str]:
-    """Yield the Markdown blocks for a function, an attribute, or a class with its methods.
+) -> Iterator[Entry]:
+    """Yield the entry of a function or an attribute, or those of a class and its methods.
 
     With `strict`, every parameter and return value must be documented. `documented` has the paths
     of the classes that have entries of their own, whose methods a subclass does not repeat.
     """
-    yield f"{'#' * level} `{title}`"
-    if signature := _signature(item):
-        yield f"```python\n{signature}\n```"
-    yield from render_docstring(item)
+    is_method = item.parent is not None and item.parent.is_class
+    yield Entry(path, title, level, _declaration(item), list(read_sections(item)), is_method)
     if strict:
         _check_complete(item)
     if isinstance(item, griffe.Class):
@@ -63,23 +64,27 @@ def render(
         for name in [*item.members, *inherited]:
             member = resolve(item.all_members[name])
             if not name.startswith("_") and (member.is_function or "property" in member.labels):
-                yield from render(member, f"{title}.{name}", level + 1, strict=strict)
+                yield from read_entries(
+                    member, f"{path}.{name}", f"{title}.{name}", level + 1, strict=strict
+                )
 
 
-def render_docstring(item: griffe.Object) -> Iterator[str]:
-    """Yield one Markdown block for each section of an object's docstring."""
+def read_sections(item: griffe.Object) -> Iterator[Section]:
+    """Yield the sections of an object's docstring."""
     for section in _sections(item):
         match section:
             case griffe.DocstringSectionText():
-                yield section.value
+                yield Section("Text", [Row("", text) for text in section.value.split("\n\n")])
             case griffe.DocstringSectionParameters():
-                yield _table("Argument", ((row.name, row.description) for row in section.value))
+                yield Section("Argument", [_row(row.name, row) for row in section.value])
             case griffe.DocstringSectionAttributes():
-                yield _table("Attribute", ((row.name, row.description) for row in section.value))
+                yield Section("Attribute", [_row(row.name, row) for row in section.value])
             case griffe.DocstringSectionRaises():
-                yield _table("Raises", ((row.annotation, row.description) for row in section.value))
-            case griffe.DocstringSectionReturns() | griffe.DocstringSectionYields():
-                yield f"**{section.kind.value.title()}:** {section.value[0].description}"
+                yield Section("Raises", [_row(row.annotation, row) for row in section.value])
+            case griffe.DocstringSectionReturns():
+                yield Section("Returns", [Row("", section.value[0].description)])
+            case griffe.DocstringSectionYields():
+                yield Section("Yields", [Row("", section.value[0].description)])
             case _:
                 raise IncompleteDocumentation(f"{item.path}: unsupported {section.kind.value}")
 
@@ -90,12 +95,8 @@ def _sections(item: griffe.Object) -> list[griffe.DocstringSection]:
     return griffe.parse_google(item.docstring, returns_multiple_items=False, warnings=False)
 
 
-def _table(heading: str, rows: Iterable[tuple[object, str]]) -> str:
-    lines = [f"| {heading} | Description |", "|---|---|"]
-    for name, description in rows:
-        cell = " ".join(description.split()).replace("|", r"\|")
-        lines.append(f"| `{name}` | {cell} |")
-    return "\n".join(lines)
+def _row(name: object, element: griffe.DocstringElement) -> Row:
+    return Row(str(name), " ".join(element.description.split()))
 
 
 def _parameters(item: griffe.Function | griffe.Class) -> list[griffe.Parameter]:
@@ -120,6 +121,13 @@ def _check_complete(item: griffe.Object) -> None:
         raise IncompleteDocumentation(f"{item.path} does not document its return value")
 
 
+def _declaration(item: griffe.Object) -> str:
+    if signature := _signature(item):
+        return f"```python\n{signature}\n```"
+    bases = [f"`{base}`" for base in getattr(item, "bases", ()) if not str(base).startswith("_")]
+    return f"Subclass of {' and '.join(bases)}." if bases else ""
+
+
 def _signature(item: griffe.Object) -> str:
     if isinstance(item, griffe.Function):
         prefix = "async " if "async" in item.labels else ""
@@ -131,8 +139,7 @@ def _signature(item: griffe.Object) -> str:
         return ""
     if any(isinstance(section, griffe.DocstringSectionParameters) for section in _sections(item)):
         return _call(item.name, _parameters(item))
-    bases = ", ".join(map(str, item.bases))
-    return f"class {item.name}({bases})" if bases else f"class {item.name}"
+    return ""
 
 
 def _call(name: str, parameters: list[griffe.Parameter], suffix: str = "") -> str:

@@ -15,16 +15,18 @@ import griffe
 
 from experiment.report.markdown import PROJECT, update_blocks
 from leasekit.__main__ import SUBCOMMANDS
-from tools.docstrings import IncompleteDocumentation, render, render_docstring, resolve
+from tools.command_help import code_block, render_subcommands
+from tools.docstrings import IncompleteDocumentation, read_entries, read_sections, resolve
+from tools.entries import Entry, render_entry, render_sections
+from tools.repeats import Repeats
 
 PAGES = {
     "leases.md": ["leases"],
     "leasekit.md": ["leasekit"],
     "coroutines.md": ["leasekit.coroutines"],
-    "sql.md": ["leasekit.sql"],
+    "sql.md": ["leasekit.sql", "leasekit.sql.coroutines"],
     "agents.md": ["leasekit.agents"],
     "langgraph.md": ["leasekit.langgraph"],
-    "sql-coroutines.md": ["leasekit.sql.coroutines"],
     "testing.md": ["leasekit.testing"],
     "stores.md": ["leasekit.postgres", "leasekit.etcd", "leasekit.mixed"],
 }
@@ -44,44 +46,93 @@ EXTRA_NAMES = {
     ],
     "leasekit": ["Refused", "Unanswered"],
 }
+# The entries on the left link to those on the right for what they have in common.
+ORIGINALS = {
+    "leases.FencedSink": "leases.LeaseTable",
+    "leases.Leases": "leases.LeaseTable",
+    "leases.Sink": "leases.FencedSink",
+    "leasekit.add_many": "leasekit.add",
+    "leasekit.coroutines": "leasekit",
+    "leasekit.sql.add": "leasekit.add",
+    "leasekit.sql.coroutines": "leasekit.sql",
+    "leasekit.agents.async_http_client": "leasekit.agents.http_client",
+    "leasekit.agents.tool": "leasekit.Held.tool",
+    "leasekit.postgres.FencedSink": "leases.FencedSink",
+    "leasekit.postgres.LeaseTable": "leases.LeaseTable",
+    "leasekit.etcd.FencedSink": "leases.FencedSink",
+    "leasekit.etcd.LeaseTable": "leases.LeaseTable",
+}
+INDEX_GROUPS = "Functions", "Types", "Exceptions", "Constants"
+
+
+class Contents:
+    """The entries of all pages, and where each one is."""
+
+    def __init__(self) -> None:
+        self.entries: dict[str, Entry] = {}  # by public path
+        self.links: dict[str, str] = {}  # PAGE#ANCHOR, by public path
+        self._public_paths: dict[str, str] = {}  # by the path of the definition
+
+    def add_module(self, module: griffe.Module, page: str) -> list[str | Entry]:
+        """Return a module's Markdown blocks and entries. A re-exported name gets no new entry."""
+        # The server stores share a page, and document only how they differ from `leases`.
+        is_store = page == "stores.md"
+        has_heading = is_store or module.path != PAGES[page][0]
+        prefix, level = (f"{module.name}.", 3) if has_heading else ("", 2)
+        names = [*map(str, module.exports or ()), *EXTRA_NAMES.get(module.path, ())]
+        index: dict[str, list[str]] = {group: [] for group in INDEX_GROUPS}
+        entries: list[Entry] = []
+        for item in sorted((resolve(module[name]) for name in names), key=reading_order):
+            path = self._public_paths.setdefault(item.path, f"{module.path}.{item.name}")
+            if path not in self.entries:
+                title, documented = prefix + item.name, self._public_paths
+                for entry in read_entries(
+                    item, path, title, level, strict=not is_store, documented=documented
+                ):
+                    self._add(entry, page)
+                    entries.append(entry)
+            link = self.links[path].removeprefix(page)
+            index[index_group(item)].append(f"[`{item.name}`]({link})")
+        return [
+            *([f"## Module `{module.path}`"] if has_heading else []),
+            *render_sections(read_sections(module)),
+            *(f"**{group}:** {', '.join(links)}" for group, links in index.items() if links),
+            *entries,
+        ]
+
+    def _add(self, entry: Entry, page: str) -> None:
+        link = f"{page}#{entry.title.lower().replace('.', '')}"
+        if link in self.links.values():  # such as `status` and `Status`
+            link += "-1"
+        self.entries[entry.path], self.links[entry.path] = entry, link
 
 
 def api_pages() -> Iterator[tuple[str, str]]:
-    """Yield each API page's file name and text. A re-exported name links to its first entry."""
+    """Yield each API page's file name and text."""
     loader = griffe.GriffeLoader(search_paths=[PROJECT], allow_inspection=False)
     for package in "leases", "leasekit":
         loader.load(package)
-    links: dict[str, str] = {}
+    contents = Contents()
+    pages: dict[str, list[str | Entry]] = {page: [] for page in PAGES}
     for page, names in PAGES.items():
-        blocks: list[str] = []
         for name in names:
-            blocks += module_blocks(loader.modules_collection[name], page, links)
+            pages[page] += contents.add_module(loader.modules_collection[name], page)
+    repeats = Repeats(contents.entries, contents.links, ORIGINALS)
+    for page, parts in pages.items():
+        blocks: list[str] = []
+        for part in parts:
+            blocks += [part] if isinstance(part, str) else render_entry(repeats.shorten(part))
         yield page, "\n\n".join(blocks)
 
 
-def module_blocks(module: griffe.Module, page: str, links: dict[str, str]) -> Iterator[str]:
-    """Yield the Markdown blocks for a module, and add its entries to `links`."""
-    # The server stores share a page, and document only how they differ from `leases`.
-    is_store = page == "stores.md"
-    names = [*map(str, module.exports or ()), *EXTRA_NAMES.get(module.path, ())]
-    index: list[str] = []
-    entries: list[str] = []
-    for item in sorted((resolve(module[name]) for name in names), key=reading_order):
-        if item.path not in links:
-            title = f"{module.name}.{item.name}" if is_store else item.name
-            anchor = title.lower().replace(".", "")
-            if f"{page}#{anchor}" in links.values():  # such as `status` and `Status`
-                anchor += "-1"
-            links[item.path] = f"{page}#{anchor}"
-            level = 3 if is_store else 2
-            entries += render(item, title, level, strict=not is_store, documented=links)
-        summary = next(render_docstring(item)).splitlines()[0]
-        index.append(f"| [`{item.name}`]({links[item.path].removeprefix(page)}) | {summary} |")
-    if is_store:
-        yield f"## Module `{module.path}`"
-    yield from render_docstring(module)
-    yield "\n".join(["| Name | Summary |", "|---|---|", *index])
-    yield from entries
+def index_group(item: griffe.Object) -> str:
+    """Return the line of its module's index that lists a name."""
+    if isinstance(item, griffe.Class):
+        bases = [str(base) for each in (item, *item.mro()) for base in each.bases]
+        if any(base.endswith(("Error", "Exception")) for base in bases):
+            return "Exceptions"
+    # The spelling decides, because an assignment can define a function or a type too.
+    return "Functions" if item.name.islower() else "Constants" if item.name.isupper() else "Types"
 
 
 def reading_order(item: griffe.Object) -> tuple[bool, bool, bool, int, str]:
@@ -94,21 +145,18 @@ def reading_order(item: griffe.Object) -> tuple[bool, bool, bool, int, str]:
 
 def command_help() -> str:
     """Return the help of the command and of each subcommand, as Markdown."""
-    blocks = [help_block()]
-    for subcommand in SUBCOMMANDS:
-        blocks += [f"### `leases {subcommand}`", help_block(subcommand)]
-    return "\n\n".join(blocks)
+    helps = {subcommand: read_help(subcommand) for subcommand in SUBCOMMANDS}
+    return "\n\n".join([code_block(read_help()), *render_subcommands(helps)])
 
 
-def help_block(*subcommand: str) -> str:
-    """Run `leases --help` and return its output as a code block."""
-    output = subprocess.check_output(
+def read_help(*subcommand: str) -> str:
+    """Run `leases --help` and return its output."""
+    return subprocess.check_output(
         [sys.executable, "-m", "leasekit", *subcommand, "--help"],
         cwd=PROJECT,
         env={**os.environ, "NO_COLOR": "1"},
         text=True,
     )
-    return f"```text\n{output.rstrip()}\n```"
 
 
 def main() -> int:

@@ -35,8 +35,20 @@ def documented_names():
     for page in ROOT.glob("docs/reference/*.md"):
         _, *parts = re.split(r"(?m)^#+ (?:Module|Package) `(.+)`$", page.read_text("utf-8"))
         for module, text in zip(parts[::2], parts[1::2], strict=True):
-            for name in re.findall(r"(?m)^\| \[`(\w+)`\]", text):
+            index = re.findall(r"(?m)^\*\*(?:Functions|Types|Exceptions|Constants):.*", text)
+            for name in re.findall(r"\[`(\w+)`\]", " ".join(index)):
                 yield f"{module}:{name}"
+
+
+def released_help(*subcommand):
+    command = [sys.executable, "-m", "leasekit", *subcommand, "--help"]
+    return subprocess.check_output(
+        command,
+        cwd=extract_release(LATEST_RELEASE),
+        env={**os.environ, "NO_COLOR": "1"},
+        text=True,
+        timeout=TIMEOUT_SECONDS,
+    )
 
 
 def listed_options(help_text):
@@ -106,10 +118,11 @@ class ReleasedExportsTest(unittest.TestCase):
 class ReleasedOptionsTest(CommandTest):
     @slow
     def test_every_subcommand_keeps_its_options(self):
-        page = (extract_release(LATEST_RELEASE) / "docs/reference/cli.md").read_text("utf-8")
-        helps = re.findall(r"(?s)### `leases (\w+)`\n\n```text\n(.*?)```", page)
-        self.assertEqual(len(helps), 17)
-        for subcommand, old_help in helps:
+        (listing,) = re.findall(r"(?s)\nsubcommands:\n(.*?)\n\n", released_help())
+        subcommands = re.findall(r"(?m)^  (\w+)", listing)
+        self.assertEqual(len(subcommands), 17)
+        for subcommand in subcommands:
+            old_help = released_help(subcommand)
             _, new_help, _ = self.run_in_process(subcommand, "--help")
             self.assertIn("--help", listed_options(old_help))
             self.assertLessEqual(listed_options(old_help), listed_options(new_help), subcommand)
@@ -120,7 +133,11 @@ class DocumentedNamesTest(unittest.TestCase):
     def test_every_documented_name_imports_from_its_documented_module(self):
         """Names that need a package are checked if it is installed, as in `.ci/run agents`."""
         names = list(documented_names())
-        self.assertLessEqual({"leases:Lease", "leasekit:Job", "leasekit.etcd:fresh"}, set(names))
+        self.assertLessEqual({f"leases:{name}" for name in leases.__all__}, set(names))
+        self.assertLessEqual({f"leasekit:{name}" for name in leasekit.__all__}, set(names))
+        self.assertLessEqual(
+            {"leasekit.etcd:fresh", "leasekit.sql:DDL", "leasekit.sql.coroutines:fence"}, set(names)
+        )
         for name in names:
             with self.subTest(name):
                 try:
