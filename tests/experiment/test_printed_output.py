@@ -128,10 +128,18 @@ class TerminalOutputTest(unittest.TestCase):
         self.assertEqual(rows["unfenced"], ("new / old", "bug"))
         self.assertEqual(rows["fenced"], ("new / new", "safe"))
         self.assertEqual(rows["window"], ("new / new", "gap"))
-        self.assertEqual(rows["rollback"], ("fence 2->1, new->old", "safe"))
+        self.assertEqual(rows["rollback"], ("both rolled back", "safe"))
         self.assertEqual(rows["two_resources"], ("new / new", "safe"))
         self.assertEqual(rows["restored"], ("new / old; new / none", "bug; safe"))
-        self.assertEqual(rows["every_pause"], ("differ in 2 of 20", "bug in 2"))
+        self.assertEqual(rows["every_pause"], ("overwrite in 2 of 20", "bug in 2"))
+
+    def test_summary_names_what_a_rollback_has_not_undone(self):
+        scenario = self.recorded["scenarios"]["rollback"]
+        read_after_exception, read_after_kill = (run["events"][7] for run in scenario.values())
+        read_after_exception["answer"] = [["new"]]
+        read_after_kill["arguments"]["epoch"] = 2
+        _, (_, _, values, _) = summary_table({"rollback": scenario})
+        self.assertEqual(values, "document not undone; fence not undone")
 
     def test_accepted_stale_write_is_not_safe(self) -> None:
         for name in ("fenced", "two_files", "sealed"):
