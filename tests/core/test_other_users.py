@@ -2,6 +2,7 @@
 
 import os
 import sqlite3
+import threading
 import unittest
 from contextlib import contextmanager
 from pathlib import Path
@@ -52,9 +53,20 @@ class OtherUserTest(DatabaseTest):
             with as_user(OWNER), self.assertRaises(sqlite3.OperationalError) as caught:
                 self.claim("second")
             self.assertIn(f"{file} belongs to user {owner} ", str(caught.exception))
-            os.chown(file, OWNER, -1)
+            # With several threads, the last close deletes the -shm file, which is only an index.
+            if suffix == "-wal" or file.exists():
+                os.chown(file, OWNER, -1)
         with as_user(OWNER):
             self.assertEqual(self.claim("second").epoch, 1)
+            self.assertIsNone(self.claim("first"))
+
+    def test_transfer_also_repairs_the_database_of_a_process_with_threads(self):
+        finished = threading.Event()
+        thread = threading.Thread(target=finished.wait)
+        thread.start()
+        self.addCleanup(thread.join)
+        self.addCleanup(finished.set)
+        self.test_error_names_the_files_whose_transfer_repairs_the_database()
 
     def test_files_are_not_blamed_if_the_database_itself_is_not_writable(self):
         with as_user(READER + 1), self.assertRaises(sqlite3.OperationalError) as caught:
