@@ -3,8 +3,38 @@
     python3 -m examples.git_branch BRANCH -- COMMAND [ARGUMENT ...]
 
 Run it in a clone, with LEASES_DB set. The fence is a token: a commit that records the holder's
-epoch, in a ref of the remote. Each holder replaces the token before it reads the branch, and then
-pushes the branch in one atomic push that requires its own token. See docs/guides/remote-files.md.
+epoch, in a ref under refs/leases/ in the remote. The program does the following:
+
+1. Hold the lease git-branch/BRANCH, or exit with status 75 if another worker holds it.
+2. Replace the token, provided that its epoch is lower. From then on, no earlier holder can push.
+3. Fetch the branch, or the remote's default branch if it does not exist yet.
+4. Run the command in a temporary worktree at that commit.
+5. Push the branch and a new token with --atomic, provided that neither has changed in the remote.
+   If the push fails, check whether only its reply was lost.
+
+The exit status is 0 only if the commits have reached the branch. These are the refusals, with
+their exit statuses:
+
+superseded (76)
+    Another worker took over, or the lease was cancelled. Leave the branch to the successor.
+branch moved (1)
+    A person or another program changed the branch meanwhile. That change is kept. Run again.
+token ahead of the database (1)
+    The workers use different databases, or the database was restored or recreated. In the second
+    case, stop the workers and run the `leases reconcile` command in the message.
+push rejected (1)
+    Git's own message follows. Allow pushes to the branch, and forced pushes to refs/leases/*.
+no atomic pushes (1)
+    The remote does not support --atomic, and cannot be fenced.
+outcome unknown (1)
+    The push failed, and the remote cannot be read. Check whether the branch contains the commit
+    in the message.
+no commits (3)
+    The command left HEAD unchanged. Accept this status if it can have nothing to do.
+command failed, uncommitted changes, history rewritten (1)
+    The command must exit with status 0, commit all its changes, and only add commits.
+
+See docs/guides/remote-files.md for the limits.
 """
 
 import argparse

@@ -1,4 +1,17 @@
-"""Hide the secrets in a database URL or in a message."""
+"""Hide the secrets in a database URL or in a message.
+
+In a message, `***` replaces these:
+
+- The password in a URL, in an assignment such as `password=secret`, or in `auth=("user", "...")`.
+  In an HTTP URL, a user name without a password counts as a token.
+- A value whose name ends in `password`, `secret`, `token`, `authorization`, `api_key` or the like,
+  if it is quoted, even inside another string, or in a URL's query. Elsewhere, as in
+  `X-Api-Key: ...` or after `Bearer`, it must have a digit and at least eight characters.
+- A signature in a URL's query, and the parameters `key`, `sig`, `auth`, `jwt`, `pwd` and `appid`.
+- The credentials of a request that has failed in a recording client, if they have at least 16
+  characters: its cookies, the password in its URL, and its headers and parameters with such names.
+  If an exception quotes one, its log record has the redacted traceback instead of `exc_info`.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,9 @@
 
 Turning `row_security` off would also refuse a role that a policy admits. This module refuses a
 role that has no policy, and warns if a policy's condition may hide jobs. It does not evaluate the
-condition, which can depend on the privileges, the transaction and the row.
+condition, which can depend on the privileges, the transaction and the row. There is no warning if
+the role has a policy with `USING (true)`, or sees a job under `FOR ALL` policies that read no
+column.
 """
 
 from __future__ import annotations

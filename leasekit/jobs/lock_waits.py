@@ -46,7 +46,8 @@ def find_other_locker(error: BaseException | None, backend: Backend) -> Blockage
     """Return the blockage of ended work whose own statement has failed to get SQLite's lock.
 
     The error does not name the file, and work that locks itself out must fail as usual. There is
-    therefore no blockage unless other work is found that has a lock.
+    therefore no blockage unless other work is found that has a lock: another process, as
+    `list_lockers` describes, or an open fenced transaction of another job in this process.
     """
     messages = "".join(str(each) for each in walk_exceptions(error) if is_locked_file(each))
     if not messages:

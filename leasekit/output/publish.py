@@ -7,7 +7,16 @@ worker's rename fails because its source is gone.
 
 The work knows the path of its *staging directory*, and can create it again. The file therefore
 passes through a second one, the *fence directory*, which only this module creates. The two have
-names of the same form, so that a holder of any release removes both.
+names of the same form, so that a holder of any release removes both. A name must never be reused,
+so it contains the time and random bits.
+
+Before the work starts, a holder does the following:
+
+1. Claim the file's lease.
+2. Create its two directories.
+3. List those of other holders.
+4. Confirm that it still holds the lease, which proves that no listed directory is a newer holder's.
+5. Atomically move each listed directory away, and delete it.
 """
 
 from __future__ import annotations

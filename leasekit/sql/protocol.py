@@ -2,7 +2,13 @@
 
 The order matters. A successor confirms its own lease under the same lock, so it cannot write until
 this transaction has ended. A worker that confirmed first could be paused before it locks, and would
-then write after its successor.
+then write after its successor. On PostgreSQL, the lock is taken inside a savepoint, so that the
+caller's transaction survives a timeout.
+
+Finally, the holder compares the row's token with its own random token, and stores its own. The row
+must have that token, or the one that the holder's first call found there. This matters if the lease
+database was restored without `reconcile`, or recreated, and so confirms a stale worker. A worker
+that makes its first call only after the restore counts as the current holder.
 
 The functions are coroutines so that one implementation serves all drivers. With a synchronous
 adapter they never suspend; see `run_synchronously`.

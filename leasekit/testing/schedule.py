@@ -227,7 +227,12 @@ class Schedule:
             self._run.finished = self._wait_until_finished(b)
 
     def _is_blocked(self, b: Child, locks: Locks, undisturbed_seconds: float) -> bool:
-        """Wait until B has finished, or appears to be waiting for A."""
+        """Wait until B has finished, or appears to be waiting for A.
+
+        A is known to hold a lock if it has an exclusive file lock on Linux, or a transaction of
+        `sqlite3` or asyncpg. With psycopg and psycopg2, the server reports a blocked worker at
+        once, unless a pooler is in between.
+        """
         margin = KNOWN_LOCK_MARGIN_SECONDS if locks.has_lock else UNKNOWN_LOCK_MARGIN_SECONDS
         timeout_at = time.monotonic() + self._subject.timeout_seconds
         blocked_at = None

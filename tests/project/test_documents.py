@@ -72,7 +72,7 @@ def documents() -> Iterator[tuple[str, str]]:
 def commands(text: str) -> Iterator[list[str]]:
     """Yield the script and arguments of each `python3` command that runs the project's code."""
     for command in COMMAND.findall(text):
-        if command.startswith("python3 -c "):  # test_recipes.py runs this one
+        if command.startswith("python3 -c "):  # it names no script
             continue
         command, *_description = re.split(r"  +| #", command)
         command = re.sub(r"[\[\]]|\.\.\.|…", "", command)

@@ -45,7 +45,7 @@ class EffectsGuideTest(ExampleTest):
         return result(JOB, db=self.db)
 
     def test_every_python_block_has_a_test(self):
-        headings = [PROGRAM, SDK, CHECK, NOT_PERFORMED]
+        headings = [PROGRAM, NOT_PERFORMED, SDK, CHECK]
         self.assertEqual(list(blocks_by_heading(PAGE, "python")), headings)
 
     @slow

@@ -56,7 +56,7 @@ class GuideCodeTest(DatabaseTest):
         self.assertEqual((len(claims), {*claims} - {*DESCRIPTIONS}), (8, set()))
 
     def test_table_of_claims_names_every_scenario_and_only_real_tests(self):
-        page = self.read_page("docs/concepts/leases-and-fencing.md")
+        page = self.read_page("docs/contributing/audit.md")
         table = page.partition("## Check the claims")[2].partition("\n## ")[0]
         self.assertCountEqual(re.findall(r"\| `(\w+)` \|", table), DESCRIPTIONS)
         tests = re.findall(r"`(\w+Test)\.(\w+)`", table)
@@ -133,7 +133,7 @@ class GuideCodeTest(DatabaseTest):
         self.assertEqual(self.stored("SELECT * FROM delivery"), [(1, 100)])
 
     def test_pay_is_idempotent_across_holders(self) -> None:
-        pay = self.load_page("docs/concepts/delivery-semantics.md")["pay"]
+        pay = self.load_page()["pay"]
         sink = self.sink()
         for holder in (lease("A", 1), lease("A", 1), lease("B", 2)):
             pay(sink, holder, "invoice 7", 100)
@@ -142,7 +142,7 @@ class GuideCodeTest(DatabaseTest):
         self.assertEqual(self.stored("SELECT * FROM payment"), [("invoice 7", 100)])
 
     def test_publish_rejects_the_file_of_a_stale_epoch(self) -> None:
-        publish = self.load_page("docs/guides/library-recipes.md")["publish"]
+        publish = self.load_page()["publish"]
         sink = self.sink()
         outcomes = [
             publish(sink, lease("A", epoch), self.folder, f"{epoch}") for epoch in (1, 2, 1)

@@ -47,7 +47,7 @@ class PythonExamplesTest(ExampleTest):
     def test_audit_path_quotes_the_conditions_of_the_library(self):
         statements = leases.GRANT, leases.WHILE_HELD, leases.STORE
         self.assertEqual(
-            code_blocks("docs/concepts/leases-and-fencing.md", "sql"),
+            code_blocks("docs/contributing/audit.md", "sql"),
             [sql[sql.index("WHERE") :].strip() + "\n" for sql in statements],
         )
 
@@ -72,8 +72,8 @@ class PythonExamplesTest(ExampleTest):
         self.check_page("docs/operations/monitoring.md")
 
     @slow
-    def test_tools_reference(self):
-        self.check_program("\n".join(code_blocks("docs/reference/tools.md", "python")))
+    def test_tools_guide(self):
+        self.check_program("\n".join(code_blocks("docs/guides/tools.md", "python")))
 
     @slow
     def test_replay_guide(self):
@@ -86,7 +86,10 @@ class PythonExamplesTest(ExampleTest):
     @slow
     @requires_leasekit_sql
     def test_applications_guide(self):
-        self.check_page("docs/guides/applications.md")
+        # tests/integration/drivers/test_web_guide.py runs the first two, which need FastAPI.
+        _web, _worker, *programs = code_blocks("docs/guides/applications.md", "python")
+        for program in programs:
+            self.check_program(program)
 
     @slow
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")

@@ -1,16 +1,18 @@
-"""Run the recipes of docs/guides/queue-recipes.md."""
+"""Run the recipes in the guides to holds and the queue."""
 
 import os
 import signal
 import sys
 import unittest
 
-from leasekit import JobFailed, add, cancel, history, result
-from tests.project.documentation import ExampleTest, blocks_by_heading
+from leasekit import add, result
+from tests.project.documentation import ExampleTest, code_blocks
 from tests.support.commands import TIMEOUT_SECONDS
 from tests.support.slow import slow
 
-RECIPES = blocks_by_heading("docs/guides/queue-recipes.md", "python")
+BLOCKS = code_blocks("docs/guides/hold.md", "python") + code_blocks(
+    "docs/guides/queue.md", "python"
+)
 STANDBY = """
 import os
 serve(lambda held: print(os.getpid(), held.epoch, file=open("ticks", "a"), flush=True), ttl=1)
@@ -37,8 +39,9 @@ work(lambda held: in_a_slot(lambda: print_page(held), slots=2), concurrency=2, a
 
 @slow
 class RecipeTest(ExampleTest):
-    def start_recipe(self, heading, program):
-        return self.start("-c", RECIPES[heading] + program, program=(sys.executable,))
+    def start_recipe(self, function, program):
+        (recipe,) = (block for block in BLOCKS if f"def {function}(" in block)
+        return self.start("-c", recipe + program, program=(sys.executable,))
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_standby_takes_over_and_the_paused_instance_becomes_the_standby(self):
@@ -46,9 +49,9 @@ class RecipeTest(ExampleTest):
             ticks = [line.split() for line in self.wait_for_text("ticks").splitlines()]
             return int(max(ticks, key=lambda tick: int(tick[1]))[0])
 
-        first = self.start_recipe("Run a standby instance", STANDBY)
+        first = self.start_recipe("serve", STANDBY)
         self.assertEqual(active_pid(), first.pid)
-        second = self.start_recipe("Run a standby instance", STANDBY)
+        second = self.start_recipe("serve", STANDBY)
         self.suspend(first)
         self.wait_until(lambda: active_pid() == second.pid, "the standby is active")
         first.send_signal(signal.SIGCONT)
@@ -58,26 +61,7 @@ class RecipeTest(ExampleTest):
 
     def test_two_workers_run_at_most_two_jobs_together(self):
         add(*"abcd", db=self.db)
-        workers = [self.start_recipe("Run at most N at once", SLOTS) for _ in range(2)]
+        workers = [self.start_recipe("in_a_slot", SLOTS) for _ in range(2)]
         for worker in workers:
             self.assertEqual(worker.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
         self.assertEqual(max(result(name, db=self.db) for name in "abcd"), 2)
-
-    def test_job_waits_for_its_decision(self):
-        def is_waiting(name):
-            return any("approval" in event.detail for event in history(name, db=self.db))
-
-        add("yes", "no", db=self.db)
-        heading = "Wait for an approval"
-        worker = self.start_recipe(heading, "import leasekit; leasekit.work(refund, attempts=1)")
-        self.wait_until(lambda: is_waiting("yes") and is_waiting("no"), "both jobs are waiting")
-        add("late", delay=600, db=self.db)
-        cancel("late", db=self.db)
-        decisions = (
-            "decide('late', 'approved'); decide('yes', 'approved'); decide('no', 'declined')"
-        )
-        decider = self.start_recipe(heading, decisions)
-        self.assertEqual((decider.wait(TIMEOUT_SECONDS), worker.wait(TIMEOUT_SECONDS)), (0, 0))
-        self.assertEqual(result("yes", db=self.db), "refunded")
-        self.assertRaisesRegex(JobFailed, "declined", result, "no", db=self.db)
-        self.assertRaisesRegex(JobFailed, "cancelled", result, "late", db=self.db)

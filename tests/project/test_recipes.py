@@ -1,4 +1,4 @@
-"""Run the code in the library guides."""
+"""Run the code in the library guide."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import asyncio
 import doctest
 import os
 import sqlite3
-import subprocess
-import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -18,35 +16,32 @@ from typing import Any
 from leases import Lease, reconcile, take_over
 from tests.project.documentation import code_blocks
 from tests.support.core import PROJECT_ROOT, DatabaseTest, run_in_thread
-from tests.support.spawned import TIMEOUT_SECONDS
 
 GUIDE = PROJECT_ROOT / "docs" / "guides" / "library.md"
-RECIPES = GUIDE.with_name("library-recipes.md")
 
 
 class RecipeTest(DatabaseTest):
-    """Runs a page's Python blocks as one module, with a clock that the test controls."""
+    """Runs the guide's Python blocks as one module, with a clock that the test controls."""
 
-    page = RECIPES
     tick = 0
 
     def setUp(self) -> None:
         super().setUp()
-        if not self.page.is_file():
+        if not GUIDE.is_file():
             self.skipTest("docs/ is missing")
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
         self.path = self.folder / "jobs.db"
         self.namespace: dict[str, Any] = {}
         for block in self.blocks("python"):
-            exec(compile(block, str(self.page), "exec"), self.namespace)
+            exec(compile(block, str(GUIDE), "exec"), self.namespace)
         self.real_clock = self.namespace["now"]
         self.namespace["now"] = lambda: self.tick
         self.leases = self.table()
         self.fenced_sink = self.sink()
 
     def blocks(self, language: str) -> list[str]:
-        return code_blocks(self.page, language)
+        return code_blocks(GUIDE, language)
 
     def call(self, name: str, *arguments: Any, **options: Any) -> Any:
         return self.namespace[name](*arguments, **options)
@@ -55,13 +50,9 @@ class RecipeTest(DatabaseTest):
         return take_over(self.leases, self.fenced_sink, "r", owner, now=self.tick, ttl=10)
 
 
-class ClockTest(RecipeTest):
+class GuideTest(RecipeTest):
     def test_clock_returns_unix_milliseconds(self) -> None:
         self.assertAlmostEqual(self.real_clock() / 1000, time.time(), delta=60)
-
-
-class GuideTest(ClockTest):
-    page = GUIDE
 
     def test_interactive_example_matches_its_output(self) -> None:
         (source,) = self.blocks("pycon")
@@ -218,22 +209,3 @@ class ThreadRecipeTest(RecipeTest):
         with self.assertRaises(sqlite3.ProgrammingError):
             run_in_thread(partial(self.leases.claim, "r", "A", now=0, ttl=10))
         self.assertEqual(self.stored(), [])
-
-
-class InspectionRecipeTest(RecipeTest):
-    def test_command_lists_leases_and_results(self) -> None:
-        self.leases.claim("r/1", "A", now=4_102_444_799_000, ttl=1_000)
-        self.leases.complete(self.leases.claim("r/2", "B", now=0, ttl=1_000), "x", now=1)
-        (command,) = self.blocks("sh")
-        command = command.replace("python3", f'"{sys.executable}"', 1)
-        result = subprocess.run(
-            command, shell=True, capture_output=True, timeout=TIMEOUT_SECONDS, text=True
-        )
-        self.assertEqual(result.stderr, "")
-        self.assertEqual(
-            result.stdout.splitlines(),
-            [
-                "('r/1', 'A', 1, '2100-01-01 00:00:00', None)",
-                "('r/2', 'B', 1, '1970-01-01 00:00:01', 'x')",
-            ],
-        )

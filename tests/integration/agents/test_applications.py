@@ -110,7 +110,7 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         self.assert_reports(self.run_job(run), 1)
 
     def test_mcp_server_acts_once_and_its_error_is_no_success(self):
-        guide = run_block("docs/guides/agent-mcp.md", "Wrap an MCP server's tools")
+        guide = run_block("docs/guides/agent-providers.md", "Wrap an MCP server's tools")
         arguments = [str(MAIL_SERVER), str(self.file)]
 
         async def run(held, **options):
@@ -147,7 +147,7 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         self.run_job(lambda _: run(partial(tool, repeat=True), from_global), name="repeatable")
 
     def test_time_in_the_instructions_is_recorded(self):
-        guide = run_block("docs/reference/tools.md", "Record a value that varies", tool=tool)
+        guide = run_block("docs/guides/tools.md", "Record a value that varies", tool=tool)
 
         async def run(held):
             tools = [agents.function_tool(self.send_email)]

@@ -1,4 +1,4 @@
-"""Follow the agent guides as a reader does, and run the LangGraph reference's examples."""
+"""Follow the agent guides as a reader does, and run the LangGraph guide's examples."""
 
 import itertools
 from unittest import mock
@@ -14,7 +14,7 @@ from leasekit.langgraph import turn
 from leasekit.testing import run_job
 from tests.project.documentation import AGENT_GUIDES, ExampleTest, code_blocks, run_block
 
-REFERENCE = "docs/reference/langgraph.md"
+LANGGRAPH = "docs/guides/langgraph.md"
 # Each process gets other amounts, but every run of the test gets those that the guides show.
 SEEDED_MODEL = """
 import random
@@ -34,7 +34,8 @@ class GuideTest(ExampleTest):
             self.follow_page(page)
 
     def test_second_turn_answers_the_first_ones_question(self):
-        self.check_program("\n".join(code_blocks("docs/guides/langgraph.md", "python")))
+        message, answer, *_ = code_blocks(LANGGRAPH, "python")
+        self.check_program(f"{message}\n{answer}")
 
     def run_turns(self, builder, message, answer):
         """Send a message, and answer each question in a job of its own."""
@@ -54,7 +55,7 @@ class GuideTest(ExampleTest):
     def test_numbered_rounds_each_act_once(self):
         mailer, answers = mock.Mock(), iter([False, False, True])
         names = {"tool": tool, "itertools": itertools, "interrupt": interrupt, "mailer": mailer}
-        collect = run_block(REFERENCE, "Limits of a turn", **names)["collect"]
+        collect = run_block(LANGGRAPH, "Limits of a turn", **names)["collect"]
         builder = StateGraph(dict).add_node(collect).set_entry_point("collect")
         self.run_turns(builder, {"customer": "ada"}, lambda question: next(answers))
         reminders = [mock.call("ada", f"Reminder {number}") for number in (1, 2, 3)]
@@ -71,7 +72,7 @@ class GuideTest(ExampleTest):
             raise ValueError("no room is left")
 
         names = {"current": current, "interrupt": interrupt, "refund": refund}
-        handler = run_block(REFERENCE, "Error handlers", **names)["compensate"]
+        handler = run_block(LANGGRAPH, "Error handlers", **names)["compensate"]
         builder = StateGraph(dict).add_node(book, error_handler=handler).set_entry_point("book")
         self.run_turns(builder, {"order": "A-1"}, lambda question: True)
         self.assertEqual(paid, ["no room is left"])
@@ -85,7 +86,7 @@ class GuideTest(ExampleTest):
             return "refunded"
 
         name = "refund_if_approved"
-        ask = run_block(REFERENCE, "Tools in a graph", interrupt=interrupt, refund=refund)[name]
+        ask = run_block(LANGGRAPH, "Tools in a graph", interrupt=interrupt, refund=refund)[name]
         builder = StateGraph(MessagesState).add_node(ToolNode([ask])).set_entry_point("tools")
         calls = [{"id": order, "name": name, "args": {"order": order}} for order in "AB"]
         self.run_turns(

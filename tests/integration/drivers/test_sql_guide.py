@@ -5,6 +5,7 @@ They require psycopg, SQLAlchemy, Alembic, asyncpg, aiosqlite and Django.
 
 import asyncio
 import os
+import re
 import sqlite3
 import sys
 import unittest
@@ -24,7 +25,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 from leasekit import Cancelled, LeaseLost, add, cancel, forget, hold
 from leasekit.sql import create_tables, fence, prune, seal
 from tests.project.documentation import blocks_by_heading
-from tests.support.commands import TIMEOUT_SECONDS, CommandTest
+from tests.support.commands import ROOT, TIMEOUT_SECONDS, CommandTest
 from tools import servers
 
 PAGE = "docs/guides/transactions.md"
@@ -33,6 +34,23 @@ SQL = blocks_by_heading(PAGE, "sql")
 PAYMENTS = [("A-1", 100), ("A-2", 250), ("A-3", 75)]
 CREATE_PAYMENT = "CREATE TABLE payment (invoice TEXT, amount INTEGER)"  # duplicates must show
 INSERT_PAYMENT = "INSERT INTO payment VALUES ('unfenced', 1)"
+
+# The guide's example, with the first argument and the block from a row of its table of drivers.
+STORE_PAYMENTS = """
+from leasekit.{module} import fence, record_once, seal
+
+{define} store_payments({argument}, held, payments):
+    {wait}seal({argument}, held)
+    for invoice, amount in payments:
+        {block}
+            {wait}fence({argument}, held)
+            if {wait}record_once({argument}, held, "payment/" + invoice):
+                {insert}
+"""
+INSERTS = {
+    "connection": 'connection.execute("INSERT INTO payment VALUES (%s, %s)", (invoice, amount))',
+    "session": "session.add(Payment(invoice=invoice, amount=amount))",
+}
 
 # Django's settings are global, so its blocks run in a project of their own.
 DJANGO_MODELS = """
@@ -83,20 +101,28 @@ class Payment(Base):
     amount: Mapped[int]
 
 
-def load(heading, name="store_payments"):
-    """Run a section's block, and return a function that it defines."""
+def load(source, name):
+    """Run a block, and return a function that it defines."""
     namespace = {"Payment": Payment}
-    exec(compile(PYTHON[heading], heading, "exec"), namespace)
+    exec(source, namespace)
     return namespace[name]
+
+
+def load_for_driver(driver):
+    page = (ROOT / PAGE).read_text(encoding="utf-8")
+    argument, block = re.search(rf"(?m)^\| {driver} \| `(\w+)` \| `(.+)` \|$", page).groups()
+    if block.startswith("async"):
+        form = {"module": "sql.coroutines", "define": "async def", "wait": "await "}
+    else:
+        form = {"module": "sql", "define": "def", "wait": ""}
+    source = STORE_PAYMENTS.format(argument=argument, block=block, insert=INSERTS[argument], **form)
+    return load(source, "store_payments")
 
 
 class CoverageTest(unittest.TestCase):
     def test_every_block_has_a_test(self):
         tested_here = {
-            "With psycopg",
-            "With SQLAlchemy",
-            "With Django",
-            "With asyncio",
+            "Use another driver",
             "Retry serialization failures",
             "Use your own migrations",
             "With Alembic",
@@ -163,7 +189,7 @@ class SQLGuideTest(CommandTest):
         self.postgres.execute("GRANT INSERT ON payment TO worker")
         connection = self.open(psycopg.connect(user="worker"))
         create_tables(connection)  # they exist, so this needs no privilege
-        self.check_import(partial(load("With psycopg"), connection), self.postgres)
+        self.check_import(partial(load_for_driver("psycopg"), connection), self.postgres)
         self.assertEqual(prune(connection, before=0, db=self.db), len(PAYMENTS))
 
     def test_sqlalchemy(self):
@@ -172,7 +198,8 @@ class SQLGuideTest(CommandTest):
             (f"sqlite:///{self.sqlite_path}", self.sqlite),
         ):
             with self.subTest(url):
-                self.check_import(partial(load("With SQLAlchemy"), self.open_session(url)), reader)
+                session = self.open_session(url)
+                self.check_import(partial(load_for_driver("SQLAlchemy"), session), reader)
 
     def test_asyncio(self):
         def store_payments(url, held, payments):
@@ -180,7 +207,7 @@ class SQLGuideTest(CommandTest):
                 engine = create_async_engine(url)
                 try:
                     async with AsyncSession(engine) as session:
-                        await load("With asyncio")(session, held, payments)
+                        await load_for_driver("SQLAlchemy with asyncio")(session, held, payments)
                 finally:
                     await engine.dispose()
 
@@ -200,7 +227,7 @@ class SQLGuideTest(CommandTest):
             "shop/models.py": DJANGO_MODELS,
             "shop/migrations/__init__.py": "",
             "shop/migrations/0001_leases.py": PYTHON["Use your own migrations"],
-            "shop/tests.py": PYTHON["With Django"] + DJANGO_TESTS,
+            "shop/tests.py": PYTHON["Use another driver"] + DJANGO_TESTS,
         }.items():
             (self.folder / name).parent.mkdir(exist_ok=True)
             (self.folder / name).write_text(source, encoding="utf-8")
@@ -222,7 +249,7 @@ class SQLGuideTest(CommandTest):
             self.assertIn("Ran 3 tests", stderr)
 
     def test_alembic_proposes_to_drop_only_the_applications_table(self):
-        options = {"include_name": load("With Alembic", "include_name")}
+        options = {"include_name": load(PYTHON["With Alembic"], "include_name")}
         for url in "postgresql+psycopg://", f"sqlite:///{self.sqlite_path}":
             add(db=url)
             engine = create_engine(url)
@@ -234,8 +261,8 @@ class SQLGuideTest(CommandTest):
             self.assertEqual([table.name for _, table in changes], ["payment"])
 
     def test_serialization_failure_is_retried(self):
-        store_payments = mock.Mock(wraps=load("With psycopg"))
-        with_retries = load("Retry serialization failures", "with_retries")
+        store_payments = mock.Mock(wraps=load_for_driver("psycopg"))
+        with_retries = load(PYTHON["Retry serialization failures"], "with_retries")
         connection, other = self.open(psycopg.connect()), self.open(psycopg.connect())
         connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
         waiting = "SELECT 1 FROM pg_locks WHERE NOT granted"
