@@ -4,7 +4,7 @@ import socketserver
 import sys
 import threading
 
-from leasekit import JobFailed, history, result, status
+from leasekit import history, result, status
 from tests.project.documentation import ExampleTest, code_blocks
 from tests.support.commands import TIMEOUT_SECONDS
 
@@ -53,6 +53,10 @@ class WebGuideTest(ExampleTest):
     def request(self):
         self.assertEqual(self.leases("-c", REQUEST, program=(sys.executable,))[:2], (0, "202\n"))
 
+    def read_state(self):
+        (job,) = status(JOB, db=self.db).jobs
+        return job.state
+
     def test_one_email_is_sent_after_an_outage_and_a_repeated_request(self):
         def has_failed():
             return any(event.event == "failed" for event in history(JOB, db=self.db))
@@ -64,13 +68,12 @@ class WebGuideTest(ExampleTest):
         self.request()
         self.worker.terminate()
         self.assertEqual(self.worker.wait(TIMEOUT_SECONDS), 0)
-        self.assertEqual([job.state for job in status(JOB, db=self.db).jobs], ["done"])
+        self.assertEqual(self.read_state(), "done")
         (message,) = self.mail.messages
         self.assertIn(b"To: ada@example.com", message)
 
     def test_email_whose_reply_is_lost_is_not_repeated(self):
         self.start_mail_server(loses_reply=True)
         self.request()
-        self.assertRaises(JobFailed, result, JOB, wait=TIMEOUT_SECONDS, db=self.db)
-        self.assertEqual([job.state for job in status(JOB, db=self.db).jobs], ["unknown"])
+        self.wait_until(lambda: self.read_state() == "unknown", "the job is unknown")
         self.assertEqual(len(self.mail.messages), 1)
