@@ -32,9 +32,9 @@ def render_subcommands(helps: Mapping[str, str]) -> Iterator[str]:
     yield code_block(_join(_lay_out(common)))
     for name, items in parsed.items():
         yield f"### `leases {name}`"
-        yield code_block(_join((item, lines) for item, lines in items if item not in common))
         if names := [_name(item) for item, _ in items if item in common]:
-            yield f"Also [described above]({COMMON_LINK}): {', '.join(names)}."
+            yield f"These [common parts]({COMMON_LINK}) apply too: {', '.join(names)}."
+        yield code_block(_join((item, lines) for item, lines in items if item not in common))
 
 
 def code_block(text: str) -> str:

@@ -89,7 +89,8 @@ def work(
             job's name creates subdirectories. A job is given up immediately if its name is absolute
             or has an empty, `.` or `..` component, other than a leading `./`.
         attempts: Maximum number of attempts per job, counted across all workers. At least 1.
-        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
+        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically. Another
+            worker can take the job over this long after the last renewal.
         limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
             `held.lost` is set and the attempt fails. A handler that keeps running loses its slot
             to the next job or, with `concurrency=1` on the main thread, is interrupted with a

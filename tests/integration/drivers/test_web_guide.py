@@ -29,7 +29,10 @@ class MailSession(socketserver.StreamRequestHandler):
                 self.server.messages.append(b"".join(iter(self.rfile.readline, b".\r\n")))
                 if self.server.loses_reply:
                     return
-            self.wfile.write(b"250 accepted\r\n")
+            if line.upper().startswith(b"RCPT") and self.server.refusals:
+                self.wfile.write(self.server.refusals.pop())
+            else:
+                self.wfile.write(b"250 accepted\r\n")
 
 
 class WebGuideTest(ExampleTest):
@@ -44,8 +47,8 @@ class WebGuideTest(ExampleTest):
         self.environment["SMTP_SERVER"] = "{}:{}".format(*self.mail.server_address)
         self.worker = self.start("-c", WORKER, program=(sys.executable,))
 
-    def start_mail_server(self, *, loses_reply):
-        self.mail.loses_reply = loses_reply
+    def start_mail_server(self, *refusals, loses_reply=False):
+        self.mail.refusals, self.mail.loses_reply = [*refusals], loses_reply
         self.mail.server_activate()
         threading.Thread(target=self.mail.serve_forever).start()
         self.addCleanup(self.mail.shutdown)
@@ -57,13 +60,13 @@ class WebGuideTest(ExampleTest):
         (job,) = status(JOB, db=self.db).jobs
         return job.state
 
-    def test_one_email_is_sent_after_an_outage_and_a_repeated_request(self):
+    def test_one_email_is_sent_after_an_outage_a_refusal_and_a_repeated_request(self):
         def has_failed():
             return any(event.event == "failed" for event in history(JOB, db=self.db))
 
         self.request()
         self.wait_until(has_failed, "the first attempt has failed")
-        self.start_mail_server(loses_reply=False)
+        self.start_mail_server(b"451 try again later\r\n")
         result(JOB, wait=TIMEOUT_SECONDS, db=self.db)
         self.request()
         self.worker.terminate()
