@@ -88,6 +88,7 @@ class PythonExamplesTest(ExampleTest):
     def test_applications_guide(self):
         # tests/integration/drivers/test_web_guide.py runs the first two, which need FastAPI.
         _web, _worker, *programs = code_blocks("docs/guides/applications.md", "python")
+        self.assertIn("# prints:", "".join(programs))
         for program in programs:
             self.check_program(program)
 
