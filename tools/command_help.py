@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from experiment.report.markdown import code_block
+
 COMMON_TITLE = "Common options and variables"
 COMMON_LINK = f"#{COMMON_TITLE.lower().replace(' ', '-')}"
 # The other lists, such as the exit statuses, are of use only if they are complete.
@@ -35,11 +37,6 @@ def render_subcommands(helps: Mapping[str, str]) -> Iterator[str]:
         if names := [_name(item) for item, _ in items if item in common]:
             yield f"These [common parts]({COMMON_LINK}) apply too: {', '.join(names)}."
         yield code_block(_join((item, lines) for item, lines in items if item not in common))
-
-
-def code_block(text: str) -> str:
-    """Return the output of a command as a Markdown block."""
-    return f"```text\n{text.rstrip()}\n```"
 
 
 def _parse(help_text: str) -> Iterator[tuple[Item, str]]:

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 
 import griffe
 
-from experiment.report.markdown import PROJECT, update_blocks
+from experiment.report.markdown import PROJECT, code_block, update_blocks
 from leasekit.__main__ import SUBCOMMANDS
-from tools.command_help import code_block, render_subcommands
+from tools.command_help import render_subcommands
 from tools.docstrings import IncompleteDocumentation, read_entries, read_sections, resolve
 from tools.entries import Entry, render_entry, render_sections
 from tools.repeats import Repeats

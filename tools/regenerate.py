@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import redirect_stdout
 
 import run_experiment
-from experiment.report.markdown import update_blocks
+from experiment.report.markdown import code_block, update_blocks
 from experiment.report.terminal import show_tables
 from experiment.survey import report
 from experiment.web.build import build_page, unpack_recording
@@ -54,11 +54,6 @@ def printed(show: Callable[..., object], *arguments: object) -> str:
     with redirect_stdout(io.StringIO()) as output:
         show(*arguments)
     return output.getvalue()
-
-
-def code_block(output: str) -> str:
-    """Wrap a program's output in a fenced Markdown block."""
-    return "```text\n" + output.strip("\n") + "\n```"
 
 
 def main() -> int:

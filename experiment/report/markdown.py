@@ -7,6 +7,11 @@ from pathlib import Path
 PROJECT = Path(__file__).resolve().parents[2]
 
 
+def code_block(output: str) -> str:
+    """Wrap a program's output in a fenced Markdown block."""
+    return "```text\n" + output.strip("\n") + "\n```"
+
+
 def update_blocks(blocks: dict[str, dict[str, str]], write: bool = True) -> list[str]:
     """Return "FILE: NAME" for each outdated block, and update the files if `write` is true.
 
