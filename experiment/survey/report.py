@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from experiment.report.markdown import update_blocks
+from experiment.report.markdown import code_block, update_blocks
 from experiment.survey.locks import CATALOGUE
 from run_experiment import format_table
 
@@ -326,7 +326,7 @@ def blocks(record: Record) -> dict[str, dict[str, str]]:
     }
     made = {name: table(columns, shown) for name, columns in heads.items()}
     made["schedules"] = "\n\n".join(
-        f"### {heading}\n\n```text\n{text}\n```"
+        f"### {heading}\n\n{code_block(text)}"
         for text, (_, heading) in sorted(schedules(record).items(), key=lambda one: one[1][1])
     )
     return {
