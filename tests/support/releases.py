@@ -22,6 +22,7 @@ RELEASES = {
     "0.21.0": "4d45111",
     "0.22.0": "1dfcb2c1",
     "0.23.0": "14dab5e5",
+    "0.24.0": "ba4710aa",
 }
 LATEST_RELEASE = list(RELEASES)[-1]
 # These versions were not released, but their formats of the queue must still migrate.
