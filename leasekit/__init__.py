@@ -33,6 +33,7 @@ pickled.
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
+import leases  # noqa: F401  # first, because it checks the version of Python
 from leasekit.backends.handle import Database
 from leasekit.errors import (
     Cancelled,

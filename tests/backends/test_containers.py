@@ -10,6 +10,8 @@ from unittest import mock
 import leases
 from leasekit import Taken, hold
 from leases import FencedSink, LeaseLost, LeaseTable
+from tests.core.helpers import on_platform
+from tests.support.commands import CommandTest
 from tests.support.core import DatabaseTest, run_with_mounts
 from tests.support.holds import HoldTestCase, clock_ahead, write_output
 from tests.support.slow import slow
@@ -20,7 +22,8 @@ MOUNTS = """
 mkdir file folder link && touch file/leases.db && ln -s ../folder/leases.db link &&
 mount --bind leases.db file/leases.db && mount --bind . folder"""
 CLAIM_PROGRAM = """
-import sqlite3, sys
+import os, sqlite3, sys
+vars(os).pop("O_PATH", None)  # as in a Python that was built for an old C library
 from leasekit import status
 from leases import LeaseTable
 
@@ -34,6 +37,11 @@ for owner in sys.argv[1:]:
             print(owner, table.claim("job", owner, now=0, ttl=9) is not None)
     except sqlite3.OperationalError as error:
         print(owner, error)
+"""
+RUN_WITHOUT_O_PATH = """
+import os, runpy
+vars(os).pop("O_PATH", None)
+runpy.run_module("leasekit", run_name="__main__")
 """
 
 
@@ -58,13 +66,12 @@ class MountTest(DatabaseTest):
         LeaseTable(self.path).close()
         files = [io.BytesIO(item.encode()) if isinstance(item, str) else item for item in contents]
         with (
-            mock.patch.object(os, "O_PATH", getattr(os, "O_PATH", os.O_RDONLY), create=True),
             mock.patch.object(leases, "open", create=True, side_effect=files) as open_mock,
         ):
             LeaseTable(self.path).close()
         self.assertEqual(open_mock.call_count, 2)
 
-    @unittest.skipIf(os.name == "nt", "Windows cannot open a directory")
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_file_mount_is_detected_by_its_mount_id(self):
         fdinfo = "pos:\t0\nflags:\t0\nmnt_id:\t{}\nino:\t7\n"
         mount = fdinfo.format(47)
@@ -74,6 +81,13 @@ class MountTest(DatabaseTest):
             self.open_with_fdinfo(other_mount, mount)
         self.open_with_fdinfo(FileNotFoundError, FileNotFoundError)  # no /proc
         self.open_with_fdinfo("flags:\t0\n", "flags:\t0\n")  # a kernel that reports no mount ID
+
+    def test_mount_check_opens_no_file_on_other_systems(self):
+        """Without O_PATH, closing the descriptor would drop SQLite's locks."""
+        self.path.touch()
+        with on_platform("darwin"), mock.patch("os.open") as open_file:
+            self.assertFalse(leases.is_mounted(str(self.path)))
+        open_file.assert_not_called()
 
     def test_mount_check_leaks_no_file_descriptor(self):
         def lowest_free_descriptor():
@@ -85,6 +99,16 @@ class MountTest(DatabaseTest):
         before = lowest_free_descriptor()
         LeaseTable(self.path).close()
         self.assertEqual(lowest_free_descriptor(), before)
+
+
+@unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+class MissingConstantTest(CommandTest):
+    @slow
+    def test_output_is_published_by_a_python_without_o_path(self):
+        program = sys.executable, "-c", RUN_WITHOUT_O_PATH
+        argv = "run", "a", "--output", "out", "--stdout", "--", "echo", "new"
+        self.assertEqual(self.leases(*argv, program=program), (0, "", ""))
+        self.assertEqual((self.folder / "out").read_text(), "new\n")
 
 
 class SameWorkerIdTest(HoldTestCase):
