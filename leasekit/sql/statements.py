@@ -82,11 +82,17 @@ ON CONFLICT (name) DO UPDATE SET token = leases_fence.token
 """
 # It undoes LOWER_TIMEOUT, which the release of a savepoint would not do.
 _RESTORE_TIMEOUT: Final = "set_config('lock_timeout', current_setting('leases.lock_timeout'), true)"
+# A driver decodes text as UTF-8, and can fail on a path in another encoding. In a UTF-16 database,
+# however, the cast would give UTF-16.
+GET_FILE: Final = """
+SELECT CASE CAST('a' AS BLOB) WHEN x'61' THEN CAST(file AS BLOB) ELSE file END
+FROM pragma_database_list WHERE seq = 0
+"""
 # Each returns the token, the location of the table, and the transaction's ID. SQLite has no IDs.
 # The remaining columns are for `leasekit.sql.durability`.
 LOCK_FENCE: Final[Mapping[str, str]] = {
     "sqlite": f"""{_LOCK_FENCE}
-RETURNING token, (SELECT file FROM pragma_database_list WHERE seq = 0), NULL,
+RETURNING token, ({GET_FILE}), NULL,
     (SELECT * FROM pragma_synchronous), (SELECT * FROM pragma_journal_mode)
 """,
     "postgresql": f"""{_LOCK_FENCE}

@@ -271,6 +271,16 @@ class SQLiteTest(SqlTestCase):
         self.assertEqual(self.app.call("prune", before=0), 1)
         self.assertEqual((connection.row_factory, connection.text_factory), (row_factory, bytes))
 
+    def test_file_of_a_utf16_database_is_recognized(self):
+        self.db = self.folder / "utf16.db"
+        if bytes(self.db).decode(errors="replace") != str(self.db):
+            self.skipTest("it requires a temporary directory whose path is UTF-8")
+        app = Application(self.connect_sqlite(self.db))
+        app.execute("PRAGMA encoding = 'UTF-16'")
+        app.call("create_tables")
+        with self.hold(db=self.db) as held, app.begin():
+            self.assertRaisesRegex(ValueError, "is the lease database", app.call, "fence", held)
+
     def test_lease_database_is_refused_with_and_without_the_tables(self):
         with self.hold() as held:
             app = Application(self.connect_sqlite(self.folder / "." / self.db.name))
