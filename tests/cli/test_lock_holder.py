@@ -84,6 +84,16 @@ class LockHolderTest(CommandTest):
         with write_lock(self.db), mock.patch("leasekit.backends.lock_holder._read_proc", read):
             self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
+    def test_command_summary_allows_spaces_in_the_path_of_the_program(self) -> None:
+        for command_line, summary in {
+            "/my env/python\0-m\0leasekit\0work\0-q\0true\0": "leases work -q",
+            "/my env/python\0/my env/leases\0work\0": "leases work",
+            "/my env/python\0worker.py\0mail\0secret\0": "/my env/python worker.py mail",
+            "python\0-c\0import os\nos.pause()\0": "python -c import",
+        }.items():
+            with mock.patch("leasekit.backends.lock_holder._read_proc", return_value=command_line):
+                self.assertEqual(_command_summary("1"), summary)
+
     def test_command_summary_shows_leases_instead_of_python(self) -> None:
         pid = str(self.start("add", "-q", "--db", "jobs.db").pid)  # blocks on stdin
         self.wait_until(lambda: _command_summary(pid), "/proc shows the command line")
