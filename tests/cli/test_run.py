@@ -11,8 +11,10 @@ import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Final
+from unittest import mock
 
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
+from tests.support.settings import make_executable
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
@@ -100,10 +102,24 @@ class InvocationTest(CommandTest):
         script = self.folder / "bin" / "a script"
         script.parent.mkdir()
         script.write_text('echo "$@"\n')
-        script.chmod(0o755)
+        make_executable(script)
         self.environment["PATH"] += f":{script.parent}"
         for name in "bin/a script", "a script":
             self.assertEqual(self.run_in_process("run", "a", name, "b  c"), (0, "b  c\n", ""))
+
+    def test_shell_gets_the_path_of_a_script_from_an_old_c_library(self) -> None:
+        def spawn_as_old_glibc(program, argv, *arguments, spawn=os.posix_spawnp, **options):
+            return spawn("/bin/sh", ["sh", program, *argv[1:]], *arguments, **options)
+
+        with mock.patch("os.posix_spawnp", spawn_as_old_glibc):
+            self.test_script_without_a_shebang_is_run()
+
+    def test_search_continues_after_a_script_whose_interpreter_is_missing(self) -> None:
+        script = self.folder / "echo"
+        script.write_text("#!/no/such/interpreter\n")
+        make_executable(script)
+        self.environment["PATH"] = f"{self.folder}:{self.environment['PATH']}"
+        self.assertEqual(self.run_in_process("run", "a", "echo", "b"), (0, "b\n", ""))
 
     def test_command_not_found_error_suggests_a_fix(self) -> None:
         (self.folder / "make-it").write_text("echo a\n")
@@ -152,7 +168,7 @@ class OutcomeTest(CommandTest):
     def test_unrunnable_command_exits_126_or_127(self) -> None:
         script = self.folder / "wrong"
         script.write_text("#!/no/such/shell\n")
-        script.chmod(0o755)
+        make_executable(script)
         for command, expected in (("no-such-command", 127), ("./report.md", 126), ("./wrong", 126)):
             status, _, stderr = self.run_in_process("run", "a", command)
             self.assertEqual((status, stderr.count("\n")), (expected, 1), stderr)

@@ -286,15 +286,19 @@ def spawn_command(
     # Python ignores these two, and a child would inherit it.
     spawn = partial(spawn, setsigmask=mask, setsigdef=(signal.SIGPIPE, signal.SIGXFSZ))
     program, error_type = command[0], CommandError
+    path = _find_program(program)
     try:
+        # In a Python built for glibc before 2.15, `spawn` itself passes a script without a #! line
+        # to the shell, but under the given name instead of the path that it has found.
+        if path:
+            with suppress(OSError):  # the next call searches further, or reports the error
+                return spawn(path, command, environment)
         return spawn(program, command, environment)
     except UnicodeEncodeError as error:
         problem = f"its arguments or $LEASE_NAME cannot be encoded in {error.encoding}"
         error_type = InvalidArguments
     except (FileNotFoundError, ValueError):  # ValueError if the program name is empty
-        from shutil import which  # slow to import, and rarely needed
-
-        if not which(program):
+        if not path:
             hint = f" in $PATH; did you mean './{program}'?" if os.path.isfile(program) else ""
             if len(command) == 1 and any(c in program for c in " |&;<>$"):
                 hint = f"; to run a shell command, use: sh -c {quote(program)}"
@@ -302,14 +306,18 @@ def spawn_command(
         problem = "the interpreter in its first line was not found"
     except OSError as error:
         if error.errno == errno.ENOEXEC:  # a script without a #! line
-            from shutil import which
-
-            script = [which(program) or program, *command[1:]]
-            return spawn("/bin/sh", ["sh", *script], environment)
+            return spawn("/bin/sh", ["sh", path or program, *command[1:]], environment)
         problem = os.strerror(error.errno or 0)
         if error.errno == errno.E2BIG:
             error_type = InvalidArguments
     raise error_type(ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}")
+
+
+def _find_program(name: str) -> str:
+    """Return the path of an executable file, or "". `shutil`, with `which`, is slow to import."""
+    directories = [""] if "/" in name else [each or os.curdir for each in os.get_exec_path()]
+    paths = (os.path.join(directory, name) for directory in directories)
+    return next((path for path in paths if os.path.isfile(path) and os.access(path, os.X_OK)), "")
 
 
 def _group_is_running(group: int) -> bool:
