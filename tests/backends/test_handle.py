@@ -23,6 +23,7 @@ from tests.backends.support import HandleTestCase, on_other_thread, on_this_thre
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.releases import extract_release
 from tests.support.slow import slow
+from tests.support.wal_files import list_files
 
 requires_posix = unittest.skipUnless(os.name == "posix", "requires POSIX")
 
@@ -94,7 +95,7 @@ def count_pool_threads():
 class HandleTest(HandleTestCase):
     @slow
     def test_pickles_pass_between_releases(self):
-        for release in "0.21.0", "0.22.0", "0.23.0":
+        for release in "0.21.0", "0.22.0", "0.23.0", "0.24.0":
             data = subprocess.check_output(
                 [sys.executable, "-c", EXCHANGE_PICKLES, release],
                 input=pickle.dumps(self.handle),
@@ -104,7 +105,7 @@ class HandleTest(HandleTestCase):
             with pickle.loads(data) as old, pickle.loads(pickle.dumps(old)) as passed_on:
                 add(f"{release}/old", db=old)
                 add(f"{release}/passed on", db=passed_on)
-        self.assertEqual(len(self.names()), 12)
+        self.assertEqual(len(self.names()), 16)
 
     def test_every_function_uses_the_handle_instead_of_the_environment(self):
         def use_all(prefix, db):
@@ -224,7 +225,7 @@ class HandleTest(HandleTestCase):
 
 class FileTest(HandleTestCase):
     def files(self):
-        return sorted(path.name for path in self.folder.iterdir())
+        return list_files(self.folder)
 
     def test_file_is_opened_on_first_use_and_closed_with_the_handle(self):
         self.assertEqual(self.files(), [])

@@ -13,6 +13,7 @@ from leasekit.backends.urls import locate
 from tests.support.core import failing_stat
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
+from tests.support.wal_files import remove_kept_files
 
 
 class StatErrorTest(QueueTestCase):
@@ -64,6 +65,7 @@ class StatErrorTest(QueueTestCase):
 
     def test_reader_reports_an_outage_once_it_has_found_the_file(self):
         add("a")
+        remove_kept_files(self.folder)  # beside a WAL, a read does not examine the file
         backend = locate()
         with failing_stat(lambda path: path == str(self.db)):
             self.assertRaises(OSError, backend.exists)

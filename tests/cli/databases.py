@@ -10,6 +10,7 @@ from unittest import mock
 
 from leases import FencedSink, LeaseTable, take_over
 from tests.support.commands import CommandTest
+from tests.support.wal_files import read_files
 
 PAGE_SIZE = 4096
 
@@ -27,7 +28,7 @@ class DatabaseTestCase(CommandTest):
             connection.executescript(script)
 
     def files(self):
-        return {path.name: path.read_bytes() for path in self.folder.iterdir()}
+        return read_files(self.folder)
 
     def replace_bytes(self, btree, old, new):
         """Modify the root page of a table or index."""

@@ -14,6 +14,7 @@ from leases import LARGEST, FencedSink, LeaseTable, take_over
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
 from tests.cli.support import NO_DAMAGE
 from tests.support.slow import slow
+from tests.support.wal_files import remove_kept_files
 
 
 class HealthyTest(DatabaseTestCase):
@@ -94,6 +95,7 @@ class HealthyTest(DatabaseTestCase):
 
     def test_unlocked_read_is_repeated_if_a_writer_appears(self):
         self.populate()
+        remove_kept_files(self.folder)  # beside a WAL, the first read takes locks too
         original = integrity._check_constraints
 
         def torn_read(*_):

@@ -21,6 +21,7 @@ from leasekit.cli.exits import CommandError
 from leasekit.files import copies, swap
 from tests.cli.edits import OLD, EditCommandTestCase, quoted_paths
 from tests.support.commands import LIMIT_AFTER_START, TIMEOUT_SECONDS, patched_leases
+from tests.support.settings import make_executable
 from tests.support.slow import slow
 
 
@@ -226,7 +227,7 @@ class BeginEndTest(EditCommandTestCase):
         )  # without git
         git = tools / "git"
         git.write_text('#!/bin/sh\nshift $(($# - 3)); : > "$1"; exit 255\n')
-        git.chmod(0o700)
+        make_executable(git)
         self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 76)
         self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs", "ours"))
 
@@ -349,7 +350,7 @@ class MergeResultTest(EditCommandTestCase):
             f"#!/bin/sh\ncd '{self.folder}'\n"
             f"GIT_CONFIG_SYSTEM='{config}' exec '{shutil.which('git')}' \"$@\"\n"
         )
-        wrapper.chmod(0o700)
+        make_executable(wrapper)
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
         self.assert_default_merge()
 
@@ -392,7 +393,7 @@ class MergeProcessTest(EditCommandTestCase):
         pid_file.unlink(missing_ok=True)
         git = self.folder / "git"
         git.write_text("#!/bin/sh\n" + script.format(pid_file=f"'{pid_file}'"))
-        git.chmod(0o700)
+        make_executable(git)
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
 
     def assert_nothing_changed(self):

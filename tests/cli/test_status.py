@@ -21,6 +21,7 @@ from tests.support.commands import CommandTest
 from tests.support.holds import write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
+from tests.support.wal_files import read_files
 
 NOBODY_UID = 65534
 
@@ -93,7 +94,7 @@ class ReadOnlyTest(QueueTestCase):
 
     def files(self) -> dict[str, bytes]:
         """Return the contents of each file in the directory, by name."""
-        return {path.name: path.read_bytes() for path in self.folder.iterdir()}
+        return read_files(self.folder)
 
     def test_missing_database_is_not_created(self) -> None:
         self.assertRaisesRegex(FileNotFoundError, "no such database", status)

@@ -6,6 +6,7 @@ import os
 
 from tests.cli.support import QueueCommandTestCase
 from tests.support.commands import LEASES
+from tests.support.settings import make_executable
 from tests.support.slow import slow
 
 RUN = "run", "a", "--output", "out/a", "--stdout", "--"
@@ -56,7 +57,7 @@ class StdoutTest(QueueCommandTestCase):
     def test_script_without_an_interpreter_line_is_redirected(self) -> None:
         script = self.folder / "script"
         script.write_text("echo text\n")
-        script.chmod(0o755)
+        make_executable(script)
         self.assertEqual(self.run_in_process(*RUN, "./script"), (0, "", ""))
         self.assertEqual(self.files(), {"a": b"text\n"})
 

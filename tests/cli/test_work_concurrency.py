@@ -9,6 +9,7 @@ from typing import Final
 
 from tests.cli.workers import EXIT_ON_SIGTERM, SURVIVE_SIGTERM, WAIT, WorkerTestCase
 from tests.support.commands import PATCHED_MAIN, Terminal, patched_leases
+from tests.support.settings import make_executable
 from tests.support.slow import slow
 
 # A job's --limit expires only once the file NAME.expire exists.
@@ -124,7 +125,7 @@ class ConcurrencyTest(WorkerTestCase):
         self.add("a", "b")
         script = self.folder / "script"
         script.write_text(f"#!/bin/sh\n{SURVIVE_SIGTERM}{WAIT}\n")
-        script.chmod(0o755)
+        make_executable(script)
         patch = "child.KILL_GRACE_SECONDS = 3600"
         worker = self.start("work", "-j", "3", "./script", program=patched_leases(patch))
         self.addCleanup(self.create, "go")

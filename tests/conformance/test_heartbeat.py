@@ -19,6 +19,7 @@ import leases
 from leases import Lease, LeaseTable, heartbeat
 from tests.support.core import MAX_INT, ContractTest, DatabaseTest, SteppedClock
 from tests.support.spawned import TIMEOUT_SECONDS
+from tests.support.wal_files import list_files
 
 
 class WaitingTest(ContractTest):
@@ -381,7 +382,7 @@ class TableArgumentTest(DatabaseTest):
         self.leases.close()
         with self.make_heartbeat(self.leases) as beat:
             self.clock.move(2)
-            self.assertCountEqual(os.listdir(self.folder), ["build", "leases.db"])  # no WAL
+            self.assertEqual(list_files(self.folder), ["build", "leases.db"])  # no WAL
             self.clock.move(3)
             self.assertEqual(beat.lease.deadline, 12)
 
@@ -392,7 +393,7 @@ class TableArgumentTest(DatabaseTest):
             with self.make_heartbeat(self.leases):
                 self.clock.move(3)
                 self.clock.now = 9
-        self.assertEqual(os.listdir(self.folder), ["build"])
+        self.assertEqual(list_files(self.folder), ["build"])
 
     @unittest.skipIf(os.name == "nt", "Windows cannot rename an open file")
     def test_copy_is_not_renewed_but_the_original_is_when_it_returns(self):

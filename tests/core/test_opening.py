@@ -14,6 +14,7 @@ import leases
 from leases import FencedSink, LeaseRow, LeaseTable
 from tests.support.core import PROJECT_ROOT, DatabaseTest, write_calls
 from tests.support.slow import slow
+from tests.support.wal_files import list_files
 
 
 class OpeningTest(DatabaseTest):
@@ -124,7 +125,7 @@ class OpeningTest(DatabaseTest):
             LeaseTable(self.path)
         except sqlite3.OperationalError as error:  # the traceback keeps the object alive
             self.assertIn("columns", str(error))
-            self.assertEqual(os.listdir(self.folder), ["leases.db"])
+            self.assertEqual(list_files(self.folder), ["leases.db"])
         else:
             self.fail("opening should have failed")
 
@@ -158,7 +159,7 @@ class ClosingTest(DatabaseTest):
                         raise error
             self.assertRaises(sqlite3.ProgrammingError, table.get, "r")
             self.assertRaises(sqlite3.ProgrammingError, sink.get, "r")
-            self.assertEqual(os.listdir(self.folder), ["leases.db"])  # no -wal, no -shm
+            self.assertEqual(list_files(self.folder), ["leases.db"])  # no -wal, no -shm
 
     def test_closed_object_can_be_closed_again_but_not_used(self):
         with LeaseTable(self.path) as table, FencedSink(self.path) as sink:

@@ -27,6 +27,7 @@ from tests.support.holds import (
 )
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
+from tests.support.wal_files import list_files
 
 
 @contextmanager
@@ -197,7 +198,7 @@ class CleanupTest(HoldTestCase):
             self.wait_until(lambda: set(threading.enumerate()) <= before)
         excepthook.assert_not_called()
         # The last connection to close removes the WAL files.
-        self.assertEqual([*self.folder.glob("jobs.db-*")], [])
+        self.assertEqual(list_files(self.folder), ["jobs.db"])
 
     def test_interrupt_on_entry_leaves_no_lease_or_thread(self):
         def start_then_interrupt(thread):

@@ -9,6 +9,7 @@ from unittest import mock
 from leasekit import Done, LeaseLost, Taken, history, hold
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
 from tests.support.slow import slow
+from tests.support.wal_files import list_files
 
 
 class OtherThreadTest(HoldTestCase):
@@ -72,4 +73,4 @@ class OtherThreadTest(HoldTestCase):
         with hold("job", output=self.file) as held:
             write_output(held, "next")
         self.thread.submit(str).result()  # without the GIL, only it can free its own statements
-        self.assertEqual([path.name for path in self.folder.glob("*-wal")], [])
+        self.assertNotIn("jobs.db-wal", list_files(self.folder))

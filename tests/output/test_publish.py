@@ -19,6 +19,7 @@ from tests.output.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCas
 from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
 from tests.support.slow import slow
+from tests.support.wal_files import remove_kept_files
 
 MOUNT_SMALL_DISK: Final = 'mount -t tmpfs -o size=64k none "$0" && echo old > "$0/report.md"'
 PUBLISH_LARGE_FILE: Final = """
@@ -41,17 +42,18 @@ class OutputPathTest(HoldTestCase):
     def test_symlink_is_followed_and_preserved(self) -> None:
         link = self.folder / "elsewhere" / "latest.txt"
         link.parent.mkdir()
-        link.symlink_to("../report.md")  # dangling at first
+        target = os.path.join(os.pardir, "report.md")  # Windows follows no link with a slash
+        link.symlink_to(target)  # dangling at first
         for text in ("old", "new"):
             with hold("job", output=link) as held:
                 self.assertRaises(Taken, run_empty_block, hold("other", output=self.file))
                 self.assertEqual(held.output.name, "latest.txt")
                 write_output(held, text)
-            self.assertEqual((os.readlink(link), self.file.read_text()), ("../report.md", text))
+            self.assertEqual((os.readlink(link), self.file.read_text()), (target, text))
 
     def test_all_paths_to_a_file_share_one_lease(self) -> None:
         (self.folder / "sub").mkdir()
-        (self.folder / "link").symlink_to(self.folder)
+        (self.folder / "link").symlink_to(self.folder, target_is_directory=True)
         self.addCleanup(os.chdir, os.getcwd())
         os.chdir(self.folder)
         with hold("first", output="report.md") as held:
@@ -100,7 +102,7 @@ class OutputPathTest(HoldTestCase):
         link = ".report.md.leases-link"
         directories = ".report.md.leases-1.leases-abc", ".xreport.md.leases-a"
         (self.folder / file).write_text("a file of the user's")
-        (self.folder / link).symlink_to(self.folder)
+        (self.folder / link).symlink_to(self.folder, target_is_directory=True)
         for name in directories:
             (self.folder / name).mkdir()
         with hold("job", output=self.file) as held:
@@ -176,6 +178,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
     @unittest.skipUnless(IS_ROOT, "switching users requires root")
     def test_unwritable_database_is_rejected_without_creating_files(self) -> None:
         run_empty_block(hold("job"))
+        remove_kept_files(self.folder)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "database is not writable"):
             run_empty_block(hold("job"))
         self.assertEqual([path.name for path in self.folder.iterdir()], ["jobs.db"])
@@ -185,6 +188,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
         folder = self.folder / "closed"
         folder.mkdir(mode=0o755)
         run_empty_block(hold("job", db=folder / "jobs.db"))
+        remove_kept_files(folder)
         (folder / "jobs.db").chmod(0o666)
         with (
             self.as_user(),

@@ -9,6 +9,7 @@ import unittest
 
 from leasekit.sql.adapters.base import MIN_SQLITE_VERSION
 from tests.support.commands import ROOT, CommandTest
+from tests.support.settings import make_executable
 
 # Their sessions need a framework, so tests/integration/agents/test_guides.py runs them.
 AGENT_GUIDES = ROOT / "docs/guides/agents.md", ROOT / "docs/guides/agent-approvals.md"
@@ -61,7 +62,7 @@ class ExampleTest(CommandTest):
     def add_command(self, name, program):
         command = self.folder / name
         command.write_text(f'#!/bin/sh\nexec {program} "$@"\n')
-        command.chmod(0o755)
+        make_executable(command)
 
     def shell(self, script):
         """Run a script, and return its standard output and error together."""

@@ -12,6 +12,7 @@ from pathlib import Path
 from leasekit import cancel, history, hold
 from tests.project.documentation import ExampleTest, code_blocks
 from tests.support.commands import ROOT, TIMEOUT_SECONDS
+from tests.support.settings import make_executable
 from tests.support.slow import slow
 
 EXAMPLE = str(ROOT / "examples" / "git_branch.py")
@@ -89,7 +90,7 @@ class BranchTestCase(GitTestCase):
         hook = self.folder / path
         hook.parent.mkdir(exist_ok=True)
         hook.write_text(f"#!/bin/sh\n{script}\n")
-        hook.chmod(0o755)
+        make_executable(hook)
 
     def worker(self, who, script=COMMIT, *options, branch="task", ordered=False, **variables):
         program = (sys.executable, "-c", ORDERED_EXAMPLE) if ordered else (sys.executable, EXAMPLE)

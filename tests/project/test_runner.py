@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import pickle
 import sys
 import threading
 import unittest
 import weakref
+from concurrent.futures import Future
 from typing import Any
 from unittest import mock
 
@@ -107,6 +109,42 @@ class SummaryTest(ScriptTest):
         skipped = "Skipped: requires Windows (2); requires gevent (1)"
         self.assertEqual(self.ending(), [skipped, "--all runs 1 more tests, which are slower."])
         self.assertEqual(self.ending("--all"), [skipped])
+
+
+class HangTest(unittest.TestCase):
+    def test_running_tests_are_named_and_the_workers_are_killed(self):
+        names = "finished", "hung", "finished later", "also hung", "not started"
+        tests = [mock.Mock(**{"id.return_value": name}) for name in names]
+        pending = {name: Future() for name in names}
+        for name in "finished", "finished later":
+            pending[name].set_result(("addSuccess", ()))
+        worker = mock.Mock()
+        with (
+            mock.patch.multiple(runner, HANG_SECONDS=0, WORKER_COUNT=2),
+            mock.patch("multiprocessing.active_children", return_value=[worker]),
+        ):
+            outcomes = {test.id(): each for test, each in runner.wait_for_outcomes(tests, pending)}
+        self.assertEqual(list(outcomes), list(names[:4]))
+        self.assertEqual(
+            [method for method, _ in outcomes.values()], ["addSuccess", "addError"] * 2
+        )
+        self.assertIn("also hung", str(outcomes["also hung"]))
+        worker.kill.assert_called_once_with()
+
+
+class MachineTest(ScriptTest):
+    def test_missing_semaphores_get_one_line(self):
+        with mock.patch.object(runner.SPAWN, "Lock", side_effect=OSError("read-only")):
+            status, _, stderr = self.run_script("ArgumentsTest")
+        self.assertEqual((status, stderr.count("\n")), (2, 1))
+        self.assertIn("/dev/shm", stderr)
+
+    @unittest.skipUnless(hasattr(os, "ST_NOEXEC"), "it requires Linux")
+    def test_ram_disk_is_not_used_if_it_cannot_run_scripts(self):
+        with mock.patch.object(runner.stores, "ram_disk", return_value="memory"):
+            for flags, expected in (0, "memory"), (os.ST_NOEXEC, None):
+                with mock.patch("os.statvfs", return_value=mock.Mock(f_flag=flags)):
+                    self.assertEqual(runner.memory(), expected)
 
 
 class SkipListTest(unittest.TestCase):

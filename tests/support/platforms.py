@@ -98,13 +98,16 @@ POSIX_ONLY = {
         lease.test_lease_loss.LossTest.test_file_stays_fenced_after_the_database_is_replaced
         core.test_replaced_file.ReplacedFileTest.test_link_to_the_same_file_is_not_a_replacement
     """,
+    "on Windows, SQLite gives a link to a database its own WAL": """
+        cli.test_status.ReadOnlyTest.test_wal_is_read_through_a_symlink
+        core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink
+    """,
     "Windows allows no colon in a file name": """
         core.test_opening.OpeningTest.test_path_object_named_memory_is_a_file
         core.test_opening.OpeningTest.test_memory_database_ignores_a_file_named_memory
     """,
 }
 NEED_SYMLINKS = """
-    core.test_online_backup.OnlineBackupTest.test_backup_of_an_open_database_has_all_completed_work
     experiment.test_experiment_cli.ExperimentCommandTest.test_save_follows_symlinks
     output.test_publish.OutputPathTest.test_symlink_is_followed_and_preserved
     output.test_publish.OutputPathTest.test_paths_that_resemble_staging_directories_are_kept
@@ -112,8 +115,6 @@ NEED_SYMLINKS = """
     output.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
     worker.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
     worker.test_worker.CancelTest.test_job_cancelled_while_staging_behind_a_symlink_does_not_start
-    cli.test_status.ReadOnlyTest.test_wal_is_read_through_a_symlink
-    core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink
 """
 
 

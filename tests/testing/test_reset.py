@@ -6,6 +6,7 @@ from leasekit.testing import reset, run_job
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
+from tests.support.wal_files import list_files
 
 
 class ResetTest(QueueTestCase):
@@ -60,4 +61,4 @@ class ResetTest(QueueTestCase):
     def test_handle_is_closed(self):
         add("job", db=self.handle)
         reset(self.handle)
-        self.assertEqual(list(self.folder.iterdir()), [self.db])
+        self.assertEqual(list_files(self.folder), [self.db.name])

@@ -18,6 +18,7 @@ from leasekit.worker.settings import MAX_CONCURRENCY
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
+from tests.support.wal_files import list_files
 
 WORK_UNTIL_INTERRUPTED = """
 import asyncio, signal
@@ -98,7 +99,7 @@ class ConcurrencyTest(AsyncWorkerTestCase):
 
         self.run_worker(handler, together=5)
         self.assertEqual("".join(started), "abcdefghij")
-        self.assertEqual([*self.folder.glob("*-wal")], [])  # the last connection removes the WAL
+        self.assertNotIn("jobs.db-wal", list_files(self.folder))  # so every connection is closed
 
     @slow
     def test_failing_job_is_retried_and_then_given_up(self):
@@ -244,7 +245,7 @@ class ShutdownTest(AsyncWorkerTestCase):
             worker = asyncio.create_task(
                 work(handler, output=self.folder / "{name}.md", together=2)
             )
-            while len(started) < 2:
+            while len(started) < 2 and not worker.done():
                 await asyncio.sleep(0.01)
             worker.cancel()
             with self.assertRaises(asyncio.CancelledError):
