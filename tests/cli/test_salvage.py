@@ -18,6 +18,7 @@ class SalvageTest(DatabaseTestCase):
         status, _, warnings = self.run_in_process("salvage", "-q", "new.db")
         self.assertEqual((status, self.db.read_bytes()), (0, before), warnings)
         self.db = self.folder / "new.db"
+        self.assertEqual([*self.folder.glob("new.db-*")], [])  # also with Apple's SQLite
         self.assertEqual(self.query("PRAGMA integrity_check"), [("ok",)])
         return warnings
 

@@ -108,9 +108,10 @@ def _copy_database(
     source.execute("BEGIN")
     schema = source.execute(SCHEMA).fetchall()
     _refuse_newer_queue(source)
-    for pragma in "encoding", "journal_mode", "user_version", "application_id":
+    for pragma in "encoding", "user_version", "application_id":
         (value,) = source.execute(f"PRAGMA {pragma}").fetchone()
         target.execute(f"PRAGMA {pragma} = '{value}'")
+    (journal_mode,) = source.execute("PRAGMA journal_mode").fetchone()
     source.text_factory = _decode
     target.execute("BEGIN")
     tables = _create_objects(target, schema, "table")
@@ -126,6 +127,8 @@ def _copy_database(
     _create_objects(target, schema, "view")
     _create_objects(target, schema, "trigger")  # last, so that copying fires none
     target.commit()
+    # Last, so that no WAL is opened. Apple's SQLite would leave it behind, with another mode.
+    target.execute(f"PRAGMA journal_mode = '{journal_mode}'").fetchall()
 
 
 def _refuse_newer_queue(source: sqlite3.Connection) -> None:
