@@ -65,7 +65,7 @@ class StatErrorTest(QueueTestCase):
 
     def test_reader_reports_an_outage_once_it_has_found_the_file(self):
         add("a")
-        remove_kept_files(self.folder)  # beside a WAL, a read does not examine the file
+        remove_kept_files(self.db)  # beside a WAL, a read does not examine the file
         backend = locate()
         with failing_stat(lambda path: path == str(self.db)):
             self.assertRaises(OSError, backend.exists)

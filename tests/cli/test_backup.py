@@ -10,6 +10,7 @@ from contextlib import closing
 from leases import LeaseTable
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
 from tests.support.slow import slow
+from tests.support.wal_files import list_files, remove_kept_files
 
 
 class BackupTest(CommandTest):
@@ -30,8 +31,9 @@ class BackupTest(CommandTest):
                         "SELECT epoch FROM lease WHERE resource = ?", (name,)
                     )
                     self.assertEqual(cursor.fetchall(), [(1,)])
+                remove_kept_files(self.copy)
         self.assertEqual(self.copy.stat().st_mode & 0o777, 0o640)
-        self.assertEqual({path.name for path in self.folder.iterdir()}, {"jobs.db", "copy.db"})
+        self.assertEqual(list_files(self.folder), ["copy.db", "jobs.db"])
 
     @unittest.skipUnless(os.name == "posix", "requires POSIX")
     def test_replaced_backup_is_no_more_accessible_than_before_or_than_the_database(self) -> None:

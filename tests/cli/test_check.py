@@ -95,7 +95,7 @@ class HealthyTest(DatabaseTestCase):
 
     def test_unlocked_read_is_repeated_if_a_writer_appears(self):
         self.populate()
-        remove_kept_files(self.folder)  # beside a WAL, the first read takes locks too
+        remove_kept_files(self.db)  # beside a WAL, the first read takes locks too
         original = integrity._check_constraints
 
         def torn_read(*_):

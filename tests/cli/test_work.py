@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import signal
 import sys
 from typing import Final
@@ -14,6 +13,7 @@ from leasekit.events.logger import warn_once
 from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, Terminal
 from tests.support.slow import slow
+from tests.support.wal_files import list_files
 
 ADD: Final = f"{sys.executable} -m leasekit add"
 WORK: Final = f"{sys.executable} -m leasekit work"
@@ -248,7 +248,7 @@ class CancelTest(QueueCommandTestCase):
         stderr = worker.communicate(timeout=TIMEOUT_SECONDS)[1]
         self.assertEqual((worker.returncode, stderr), (0, "leases: 'a' was cancelled\n"))
         self.assertEqual(self.jobs(), [("a", "cancelled", 0), ("b", "done", 1)])
-        self.assertEqual(set(os.listdir(self.folder)) - {"jobs.db"}, {"b.md", "begun"})
+        self.assertEqual(set(list_files(self.folder)) - {"jobs.db"}, {"b.md", "begun"})
 
     def test_error_on_one_name_does_not_skip_the_others(self) -> None:
         self.run_in_process("add", "a", "b")

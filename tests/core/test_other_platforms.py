@@ -26,6 +26,7 @@ from tests.core.helpers import (
 )
 from tests.support.core import DatabaseTest, FakeTime, failing_stat, patch_time, run_in_thread
 from tests.support.slow import slow
+from tests.support.wal_files import sqlite_keeps_wal_files
 
 
 class WindowsModelTest(DatabaseTest):
@@ -65,8 +66,13 @@ class NoOfdLocksTest(MultiprocessTestCase):
                 table.claim("r", "A", now=0, ttl=10)
         self.assertEqual(table.claim("r", "A", now=0, ttl=10), Lease("r", "A", 1, 10))
 
+    def require_deletion_of_the_wal(self):
+        if sqlite_keeps_wal_files():
+            self.skipTest("it requires a SQLite that deletes its WAL")
+
     @slow
     def test_writes_fail_after_the_wal_was_deleted(self):
+        self.require_deletion_of_the_wal()
         for drop_locks in LOCK_DROPPING_ACTIONS:
             with self.subTest(drop_locks.__name__):
                 with self.table() as table:
@@ -95,6 +101,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
     @slow
     def test_wal_recreated_by_another_process_is_detected(self):
         """All connections of a process share one WAL index, even those that are opened later."""
+        self.require_deletion_of_the_wal()
         with self.table():
             copy_directory(self.path)
             self.open_and_close_in_subprocess()

@@ -178,7 +178,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
     @unittest.skipUnless(IS_ROOT, "switching users requires root")
     def test_unwritable_database_is_rejected_without_creating_files(self) -> None:
         run_empty_block(hold("job"))
-        remove_kept_files(self.folder)
+        remove_kept_files(self.db)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "database is not writable"):
             run_empty_block(hold("job"))
         self.assertEqual([path.name for path in self.folder.iterdir()], ["jobs.db"])
@@ -188,7 +188,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
         folder = self.folder / "closed"
         folder.mkdir(mode=0o755)
         run_empty_block(hold("job", db=folder / "jobs.db"))
-        remove_kept_files(folder)
+        remove_kept_files(folder / "jobs.db")
         (folder / "jobs.db").chmod(0o666)
         with (
             self.as_user(),

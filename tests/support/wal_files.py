@@ -35,7 +35,8 @@ def read_files(folder: Path) -> dict[str, bytes]:
     return {name: (folder / name).read_bytes() for name in list_files(folder)}
 
 
-def remove_kept_files(folder: Path) -> None:
-    """Delete the files that this build of SQLite keeps. The folder's databases must be closed."""
-    for path in filter(_is_kept, list(folder.iterdir())):
-        path.unlink()
+def remove_kept_files(database: Path) -> None:
+    """Delete the files that this build of SQLite keeps beside a closed database."""
+    for path in Path(f"{database}-wal"), Path(f"{database}-shm"):
+        if path.exists() and _is_kept(path):
+            path.unlink()
