@@ -14,7 +14,7 @@ from typing import Final
 from unittest import mock
 
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
-from tests.support.settings import make_executable
+from tests.support.settings import encodable, make_executable
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
@@ -53,7 +53,9 @@ class InvocationTest(CommandTest):
         )
         folder = self.folder / "$HOME {name}"
         folder.mkdir()
-        for epoch, report in enumerate((folder / "the 'report'\n報告.md", Path("-o")), 1):
+        for epoch, report in enumerate(
+            (folder / encodable("the 'report'\n報告.md"), Path("-o")), 1
+        ):
             argv = "run", "a b", f"--output={report}", "--", "sh", "-c", script
             path = Path(self.run_in_process(*argv)[1].removesuffix("\n"))
             self.assertEqual(path.name, report.name)

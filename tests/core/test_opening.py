@@ -13,6 +13,7 @@ from unittest import mock
 import leases
 from leases import FencedSink, LeaseRow, LeaseTable
 from tests.support.core import PROJECT_ROOT, DatabaseTest, write_calls
+from tests.support.settings import encodable
 from tests.support.slow import slow
 from tests.support.wal_files import list_files
 
@@ -30,7 +31,7 @@ class OpeningTest(DatabaseTest):
         for name in ("a b", "a#b", "a?mode=memory", "a%20b", "file:x", "é", ":memory:", "'"):
             if os.name == "nt" and ("?" in name or ":" in name):  # reserved characters
                 continue
-            path = self.folder / name
+            path = self.folder / encodable(name)
             with self.subTest(name), LeaseTable(path) as table:
                 table.claim("r", "A", now=0, ttl=1)
                 self.assertTrue(path.is_file())

@@ -33,6 +33,7 @@ from run_experiment import (
 )
 from tests.experiment.support import printed
 from tests.support.core import PROJECT_ROOT, mounted_tmpfs
+from tests.support.settings import encodable
 from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
@@ -367,7 +368,7 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertEqual((completed.returncode, completed.stdout, completed.stderr), expected)
 
     def test_output_is_line_buffered_and_escapes_unencodable_characters(self) -> None:
-        unusual_path = self.directory / "\u00e9.json"
+        unusual_path = self.directory / encodable("\u00e9.json")
         shutil.copy(RESULTS, unusual_path)
         stdout = io.BytesIO()
         with (

@@ -21,6 +21,7 @@ from leasekit.output.listing import StagingIndex
 from leasekit.output.publish import StagedFile, new_token, staging_path
 from leases import LeaseLost
 from tests.output.fixtures import FakeLeaseClient
+from tests.support.settings import encodable
 from tests.support.slow import slow
 
 MIN_ENTRIES: Final = 10
@@ -156,7 +157,7 @@ class WatchedFolderTest(WatchTestCase):
 
     def test_stale_holder_without_an_index_is_fenced(self) -> None:
         self.warm_up()
-        for name in "report.md", "two words", "café":
+        for name in "report.md", "two words", encodable("café"):
             stale = self.stage(name, None)
             current = self.stage(name, self.index)
             self.assertRaises(LeaseLost, stale.publish)

@@ -18,6 +18,7 @@ from leasekit.output.publish import StagedFile, new_token, staging_path
 from tests.output.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCase
 from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
+from tests.support.settings import encodable
 from tests.support.slow import slow
 from tests.support.wal_files import remove_kept_files
 
@@ -243,7 +244,8 @@ class UnusableOutputTest(UnprivilegedTestCase):
         self.assertFalse(self.db.exists())
 
     def test_overlong_and_invalid_file_names_are_rejected(self) -> None:
-        for name in ("x" * (MAX_FILE_NAME_BYTES + 1), "é" * 116, "no\udcffutf", "nul\0"):
+        wide = encodable("報") * 116  # at least two bytes each
+        for name in ("x" * (MAX_FILE_NAME_BYTES + 1), wide, "no\udcffutf", "nul\0"):
             with self.subTest(name):
                 self.assertRaises(ValueError, hold, "job", output=self.folder / name)
         self.assertFalse(self.db.exists())

@@ -1,9 +1,13 @@
 """Keep the user's settings from changing what the tests observe."""
 
 import os
+import stat
+import sys
 import tempfile
 import unittest
 from pathlib import Path
+
+from tests.support.lifetime import keep_until_exit
 
 
 def use_usual_settings() -> None:
@@ -12,8 +16,17 @@ def use_usual_settings() -> None:
     os.environ["PYTHON_COLORS"] = "0"  # overrides FORCE_COLOR, which Python 3.14 applies to --help
     # Tests compare paths. This one is behind a link on macOS, and can be a short name on Windows.
     directory = os.path.realpath(tempfile.gettempdir())
+    if os.stat(directory).st_mode & stat.S_ISGID:  # each new directory would inherit that bit
+        directory = keep_until_exit(tempfile.TemporaryDirectory(dir=directory))
+        os.chmod(directory, 0o755)
     if directory != tempfile.gettempdir():
         os.environ["TMPDIR"] = tempfile.tempdir = directory
+
+
+def encodable(text: str) -> str:
+    """Return a file name or an argument, with escapes for the characters that the locale lacks."""
+    encoding = sys.getfilesystemencoding()
+    return text.encode(encoding, "backslashreplace").decode(encoding)
 
 
 def make_executable(script: Path) -> None:
