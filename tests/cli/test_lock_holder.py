@@ -85,10 +85,13 @@ class LockHolderTest(CommandTest):
             self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
     def test_command_summary_allows_spaces_in_the_path_of_the_program(self) -> None:
+        python = self.folder / "my python"
+        python.touch()
         for command_line, summary in {
             "/my env/python\0-m\0leasekit\0work\0-q\0true\0": "leases work -q",
             "/my env/python\0/my env/leases\0work\0": "leases work",
-            "/my env/python\0worker.py\0mail\0secret\0": "/my env/python worker.py mail",
+            f"{python}\0worker.py\0mail\0secret\0": f"{python} worker.py mail",
+            "title of worker secret\0": "title of worker",
             "python\0-c\0import os\nos.pause()\0": "python -c import",
         }.items():
             with mock.patch("leasekit.backends.lock_holder._read_proc", return_value=command_line):
