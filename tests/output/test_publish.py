@@ -244,7 +244,8 @@ class UnusableOutputTest(UnprivilegedTestCase):
         self.assertFalse(self.db.exists())
 
     def test_overlong_and_invalid_file_names_are_rejected(self) -> None:
-        wide = encodable("報") * 116  # at least two bytes each
+        letter = encodable("é")  # the limit counts bytes
+        wide = letter * (MAX_FILE_NAME_BYTES // len(os.fsencode(letter)) + 1)
         for name in ("x" * (MAX_FILE_NAME_BYTES + 1), wide, "no\udcffutf", "nul\0"):
             with self.subTest(name):
                 self.assertRaises(ValueError, hold, "job", output=self.folder / name)

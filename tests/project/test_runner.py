@@ -141,10 +141,19 @@ class MachineTest(ScriptTest):
 
     @unittest.skipUnless(hasattr(os, "ST_NOEXEC"), "it requires Linux")
     def test_ram_disk_is_not_used_if_it_cannot_run_scripts(self):
-        with mock.patch.object(runner.stores, "ram_disk", return_value="memory"):
-            for flags, expected in (0, "memory"), (os.ST_NOEXEC, None):
-                with mock.patch("os.statvfs", return_value=mock.Mock(f_flag=flags)):
-                    self.assertEqual(runner.memory(), expected)
+        for flags, expected in (0, "memory"), (os.ST_NOEXEC, None):
+            with (
+                mock.patch.object(runner, "memory", return_value="memory"),
+                mock.patch("os.statvfs", return_value=mock.Mock(f_flag=flags)),
+                mock.patch.dict(os.environ, clear=True),
+            ):
+                runner.use_ram_disk()
+                self.assertEqual(os.environ.get("TMPDIR"), expected)
+
+    def test_users_store_keeps_the_users_settings(self):
+        with mock.patch("tests.support.main.use_usual_settings") as use_usual_settings:
+            self.assertEqual(self.run_script("--store", "leases", "-k", "test_claim_")[0], 0)
+        use_usual_settings.assert_not_called()
 
 
 class SkipListTest(unittest.TestCase):
