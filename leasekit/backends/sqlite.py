@@ -30,6 +30,7 @@ from leasekit.backends.base import (
 )
 from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.spool import RowSpool
+from leasekit.backends.storage_risks import warn_if_new_and_shared
 from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, LeaseTable, identify_file, is_mounted
 
@@ -112,6 +113,7 @@ class SQLiteBackend:
         """Open a session, and create the file if it is missing."""
         with self._reporting_outage(self._was_opened):
             _check_writable(self.address)
+            warn_if_new_and_shared(self.address)
             session = SQLiteSession(self, timeout_seconds)
         self._was_found = self._was_opened = True
         return session

@@ -23,6 +23,8 @@ from collections.abc import Iterator
 from io import FileIO
 from typing import Final
 
+from leasekit.libc import call_libc, file_system_type
+
 STAGING_KIND: Final = "leases"
 MIN_ENTRIES: Final = 500  # a smaller folder is cheap to list
 MAX_FOLDERS: Final = 64
@@ -127,12 +129,12 @@ class StagingIndex:
             try:
                 # This path names the same inode throughout, even if the folder is replaced.
                 pinned = f"/proc/self/fd/{descriptor}"
-                if _file_system_type(pinned) not in LOCAL_FILE_SYSTEMS:
+                if file_system_type(pinned) not in LOCAL_FILE_SYSTEMS:
                     return
                 if not self._inotify:
-                    self._inotify = FileIO(_call("inotify_init1", os.O_CLOEXEC | os.O_NONBLOCK))
-                inotify = self._inotify.fileno()
-                watch = _call("inotify_add_watch", inotify, pinned.encode(), IN_ADDED | IN_REMOVED)
+                    self._inotify = FileIO(call_libc("inotify_init1", os.O_CLOEXEC | os.O_NONBLOCK))
+                inotify, mask = self._inotify.fileno(), IN_ADDED | IN_REMOVED
+                watch = call_libc("inotify_add_watch", inotify, pinned.encode(), mask)
                 self._names[watch], _ = _scan(pinned)
                 self._watches[_identify(pinned)] = watch
             finally:
@@ -175,26 +177,3 @@ def _read_events(inotify: FileIO) -> Iterator[tuple[int, int, str]]:
             offset += EVENT_HEADER.size + length
             yield watch, mask, os.fsdecode(data[offset - length : offset].rstrip(b"\0"))
     raise _IndexUnusableError("too many events")
-
-
-def _file_system_type(path: str) -> int:
-    """Return `f_type`, the first field of `struct statfs`."""
-    status = bytearray(512)  # larger than the structure on any architecture
-    _call("statfs", os.fsencode(path), status)
-    return memoryview(status).cast("L")[0]
-
-
-def _call(function: str, *args: int | bytes | bytearray) -> int:
-    """Call a C library function, which may write to a bytearray argument."""
-    try:
-        from ctypes import CDLL, c_char  # slow to import
-
-        call = getattr(CDLL(None), function)
-    except (ImportError, AttributeError) as error:
-        raise _IndexUnusableError(f"{function} is unavailable") from error
-    result: int = call(
-        *((c_char * len(a)).from_buffer(a) if isinstance(a, bytearray) else a for a in args)
-    )
-    if result < 0:
-        raise _IndexUnusableError(f"{function} failed")
-    return result

@@ -38,7 +38,7 @@ from leasekit.queue.results import result
 from leasekit.queue.status import status
 from leasekit.testing.exploration import WARNINGS, Summary, Violation, explore_subject
 from leasekit.testing.replay import check_retry
-from leasekit.testing.schedule import Subject, database_variable
+from leasekit.testing.schedule import Subject, private_database
 from leasekit.testing.single_attempt import attempt_settings, run_attempt
 from leasekit.testing.states import read_files
 from leasekit.testing.tracing import UserCode
@@ -136,7 +136,7 @@ def _temporary_database() -> Iterator[str]:
     """Yield a path, which `LEASES_DB` also names during the block."""
     with tempfile.TemporaryDirectory(prefix="leases-job-", ignore_cleanup_errors=True) as directory:
         db = os.path.abspath(os.path.join(directory, "jobs.db"))
-        with database_variable(db):
+        with private_database(db):
             yield db
 
 

@@ -109,8 +109,11 @@ class Run:
 
 
 @contextmanager
-def database_variable(path: str) -> Iterator[None]:
-    """Set LEASES_DB, so that a handler that adds jobs cannot reach the user's real database."""
+def private_database(path: str) -> Iterator[None]:
+    """Create a database, and set LEASES_DB so that a handler cannot add jobs to the real one."""
+    # The backend would warn if it created the file on a shared mount, but nothing else opens it.
+    with closing(sqlite3.connect(path)) as connection:
+        connection.executescript("PRAGMA synchronous = OFF; PRAGMA user_version = 0")
     previous = os.environ.get(DB_VARIABLE)
     os.environ[DB_VARIABLE] = path
     try:
@@ -130,7 +133,7 @@ def new_schedule(subject: Subject) -> Iterator[Schedule]:
         os.mkdir(directory)
         cleanup.callback(os.chdir, os.getcwd())
         os.chdir(directory)
-        cleanup.enter_context(database_variable(db))
+        cleanup.enter_context(private_database(db))
         cleanup.callback(inherited.close_before_fork)  # `observe` may have opened a file in here
         add(subject.name, payload=subject.payload, db=db)
         subject.setup()

@@ -306,14 +306,15 @@ class LinuxVariantTest(EditTestCase):
         self.assert_released(str(self.file))
 
     def test_racing_write_survives_without_a_renameat2_wrapper(self) -> None:
-        libc = mock.Mock(spec=["syscall"], syscall=ctypes.CDLL(None, use_errno=True).syscall)
+        syscall = ctypes.CDLL(None, use_errno=True).syscall
 
-        def write_before_exchange(*_: object, **__: object) -> object:
+        def write_before_exchange(*arguments: object) -> object:
             if self.file.read_text() == "old":
                 self.save("theirs")
-            return libc
+            return syscall(*arguments)
 
-        with mock.patch("ctypes.CDLL", write_before_exchange):
+        libc = mock.Mock(spec=["syscall"], syscall=write_before_exchange)
+        with mock.patch("ctypes.CDLL", return_value=libc):
             with self.assertRaises(Changed), edit(self.file) as held:
                 write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "theirs")

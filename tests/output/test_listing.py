@@ -113,7 +113,7 @@ class WatchTestCase(IndexTestCase):
 
     def setUp(self) -> None:
         super().setUp()
-        if listing._file_system_type(str(self.root)) not in listing.LOCAL_FILE_SYSTEMS:
+        if listing.file_system_type(str(self.root)) not in listing.LOCAL_FILE_SYSTEMS:
             self.skipTest("the temporary directory is not on a known local file system")
 
     def warm_up(self, folder: Path | None = None) -> None:
@@ -132,7 +132,7 @@ class WatchTestCase(IndexTestCase):
         after: Callable[[], object] = lambda: None,
     ) -> Iterator[None]:
         """Run callbacks around each call of a C library function."""
-        real_call = listing._call
+        real_call = listing.call_libc
 
         def call(name: str, *args: int | bytes | bytearray) -> int:
             if name != function:
@@ -142,7 +142,7 @@ class WatchTestCase(IndexTestCase):
             after()
             return result
 
-        with mock.patch.object(listing, "_call", call):
+        with mock.patch.object(listing, "call_libc", call):
             yield
 
 
@@ -271,11 +271,11 @@ class FallbackTest(WatchTestCase):
 
     def test_network_and_unknown_file_systems_are_always_listed(self) -> None:
         for magic in NFS, FUSE, V9FS, 0:
-            with mock.patch.object(listing, "_file_system_type", return_value=magic):
+            with mock.patch.object(listing, "file_system_type", return_value=magic):
                 self.assert_always_listed()
 
     def test_file_system_type_is_read_from_the_kernel(self) -> None:
-        self.assertEqual(listing._file_system_type("/proc"), PROC)
+        self.assertEqual(listing.file_system_type("/proc"), PROC)
 
     def test_missing_event_for_the_callers_directory_discards_the_index(self) -> None:
         self.warm_up()

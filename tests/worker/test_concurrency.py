@@ -222,7 +222,7 @@ class ThreadTest(QueueTestCase):
         directory.mkdir()
         for number in range(listing.MIN_ENTRIES):
             (directory / f"old {number}").touch()
-        if listing._file_system_type(str(directory)) not in listing.LOCAL_FILE_SYSTEMS:
+        if listing.file_system_type(str(directory)) not in listing.LOCAL_FILE_SYSTEMS:
             self.skipTest("the temporary directory is not on a local file system")
         add(*"abcdef")
         with mock.patch.object(listing, "_scan", wraps=listing._scan) as scan:

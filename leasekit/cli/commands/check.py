@@ -6,6 +6,7 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
+from leasekit.backends.storage_risks import list_risks
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import configure_output
 from leasekit.cli.display.shell import format_command, quote
@@ -57,6 +58,9 @@ def check(argv: Sequence[str]) -> int:
     options = create_parser("check", "[--db PATH]", description, EPILOG).parse_args(argv, Options())
     with usage_errors():
         backend = locate_existing(options.db)
+    if not backend.is_server:
+        for risk in list_risks(backend.address):
+            options.note(f"note: {risk}")
     report = check_database(backend)
     configure_output(errors="backslashreplace")
     _print_problems("damaged", report.damage)

@@ -19,7 +19,8 @@ def print_message(text: str) -> None:
         return
     # A misplaced database URL can be taken for a name.
     text = escape_unprintable(redact_message(text))
-    line = f"leases: {text}\n".encode(sys.stderr.encoding, "backslashreplace")
+    encoding = getattr(sys.stderr, "encoding", None) or "utf-8"  # a caller can replace the stream
+    line = f"leases: {text}\n".encode(encoding, "backslashreplace")
     with suppress(OSError):  # the terminal may be gone
         os.write(2, line)
 

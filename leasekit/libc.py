@@ -1,0 +1,31 @@
+"""Call the functions of Linux's C library that the standard library does not wrap."""
+
+from __future__ import annotations
+
+import os
+
+
+def call_libc(function: str, *args: int | bytes | bytearray) -> int:
+    """Call a function, which may write to a bytearray argument.
+
+    Raise OSError if it fails, or if the function or `ctypes` is missing.
+    """
+    try:
+        from ctypes import CDLL, c_char  # slow to import
+
+        call = getattr(CDLL(None), function)
+    except (ImportError, AttributeError) as error:
+        raise OSError(f"{function} is unavailable") from error
+    result: int = call(
+        *((c_char * len(a)).from_buffer(a) if isinstance(a, bytearray) else a for a in args)
+    )
+    if result < 0:
+        raise OSError(f"{function} failed")
+    return result
+
+
+def file_system_type(path: str) -> int:
+    """Return `f_type`, the first field of `struct statfs`. Raise OSError if it is unknown."""
+    status = bytearray(512)  # larger than the structure on any architecture
+    call_libc("statfs", os.fsencode(path), status)
+    return memoryview(status).cast("L")[0]
