@@ -227,12 +227,24 @@ class OutageTest(RepairTestCase):
         self.assertEqual(self.run_in_process(*shlex.split(again)[1:])[0], 2)
         self.assertEqual(len(self.names("unknown")), 9)
 
+    def test_job_that_has_taken_the_place_of_another_prevents_any_change(self):
+        self.make_unknown(self.NAMES)
+        _, again = self.commands(self.run_in_process("status")[1])
+        self.make_unknown(["late"])
+        resolve(self.NAMES[-1], "mail", attempt=1, done=None)
+        self.assertEqual(self.run_in_process(*shlex.split(again)[1:])[0], 2)
+        self.assertEqual(self.names("unknown"), {*self.NAMES[:-1], "late"})
+        self.run_command(self.commands(self.run_in_process("status")[1])[1])
+        self.assertEqual(self.names("unknown"), set())
+
     def test_invalid_arguments_resolve_nothing(self):
         self.make_unknown("ab")
         for arguments in (
             "a mail --same-reason --again",
             "a mail --count 1 --again",
             "a mail --queue default --again",
+            "a mail --keys 00000000 --again",
+            "a mail --same-reason --count 2 --keys= --again",
             "a mail --same-reason --count 3 --again",
             "a mail --same-reason --count 2 --done 7",
             "a b mail --same-reason --count 2 --again",

@@ -7,17 +7,17 @@ from functools import partial
 from typing import Any, Final
 
 from leasekit.backends.pool import connect
-from leasekit.cli.display.causes import list_causes
+from leasekit.cli.display.causes import digest_keys, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.options import NameOptions, create_parser
 from leasekit.jobs import values
 from leasekit.queue import api
-from leasekit.queue.status import read_report
+from leasekit.queue.status import Report, read_report
 
 USAGE: Final = """\
 NAME [NAME ...] STEP --attempt N
                       (--done [JSON] | --again | --accept) [--db PATH] [-v]
-                      [--same-reason --count N [--queue Q]]"""
+                      [--same-reason --count N [--keys DIGEST] [--queue Q]]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and the number of its latest call. Look for the key at the
@@ -31,8 +31,9 @@ correct one that it supplied earlier. Neither permits another call."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the outcome is recorded
-    2  invalid arguments, --count does not match, the step was never started or
-       has a result that cannot be replaced, or --attempt is not its latest call
+    2  invalid arguments, --count or --keys does not match, the step was never
+       started or has a result that cannot be replaced, or --attempt is not its
+       latest call
   125  database error
 
 example:
@@ -49,6 +50,7 @@ class ResolveOptions(NameOptions):
     accept: bool
     same_reason: bool
     count: int | None
+    keys: str | None
     queue: str | None
 
 
@@ -67,7 +69,7 @@ def resolve(argv: Sequence[str]) -> int:
 
 
 def _list_with_same_reason(options: ResolveOptions) -> list[str]:
-    """Return the unknown jobs that `leases status` groups with NAME, if --count expects them."""
+    """Return the unknown jobs that `leases status` groups with NAME, if they were checked."""
     (name,) = options.names
     report = read_report((), options.queue, options.db, done=False)
     patterns = {
@@ -87,7 +89,18 @@ def _list_with_same_reason(options: ResolveOptions) -> list[str]:
             f"the number of unknown jobs with the same reason as {name!r} is {len(names)}, not "
             f"{options.count}, so nothing was resolved; check their keys again with `leases status`"
         )
+    if options.keys is not None and options.keys != _digest_group(report, names, options.step):
+        raise ValueError(
+            f"the keys of the unknown jobs with the same reason as {name!r} do not match --keys, "
+            "so nothing was resolved; check them again with `leases status`"
+        )
     return names
+
+
+def _digest_group(report: Report, names: Sequence[str], step: str) -> str:
+    group = set(names)
+    jobs = (job for job in report.jobs("unknown") if job.name in group)
+    return digest_keys(each for job in jobs for each in job.effects if each.step == step)
 
 
 def _parse(argv: Sequence[str]) -> ResolveOptions:
@@ -143,14 +156,20 @@ def _parse(argv: Sequence[str]) -> ResolveOptions:
         "nothing is resolved",
     )
     parser.add_argument(
+        "--keys",
+        metavar="DIGEST",
+        help="the digest of those keys, as `leases status` prints it; if the group has other keys, "
+        "nothing is resolved",
+    )
+    parser.add_argument(
         "--queue", metavar="Q", help="with --same-reason, resolve only the jobs of this queue"
     )
     options = parser.parse_args(argv, ResolveOptions())
     if not isinstance(options.step, str):  # argparse may drop this name
         options.step = "--"
     if not options.same_reason:
-        if options.count is not None or options.queue is not None:
-            parser.error("--count and --queue require --same-reason")
+        if any(each is not None for each in (options.count, options.keys, options.queue)):
+            parser.error("--count, --keys and --queue require --same-reason")
     elif options.count is None or len(options.names) != 1:
         parser.error("--same-reason requires one NAME, and --count")
     elif not (options.again or options.done == "null"):

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from leasekit.cli.display.shell import format_command, quote
+from leasekit.effects.stored_format import digest
 from leasekit.errors import CONFLICT_PREFIX, DEPARTURE_PREFIX
 from leasekit.jobs.values import REPR_SEPARATOR
 from leasekit.queue.status import Job, Report, UnknownEffect
@@ -15,6 +16,7 @@ from leasekit.queue.status import Job, Report, UnknownEffect
 MAX_CAUSES: Final = 1000  # further ones are only counted
 MAX_NAMES_LENGTH: Final = 200  # characters in one command, unless its first name is longer
 MAX_COMPARED_LENGTH: Final = 500  # characters of a reason
+KEYS_DIGEST_LENGTH: Final = 8  # hexadecimal digits
 RETRYING: Final = "to be retried"  # in place of the states "waiting" and "free again"
 # A word with a digit is usually an ID, a time or a size, but a status tells two causes apart.
 STATUS_OR_NUMBER: Final = re.compile(
@@ -129,7 +131,7 @@ def suggest_repair(cause: Cause, queue: str | None, db: str | None) -> list[tupl
     is_partial = cause.count > len(names)
     selection = ["--same-reason", *format_queue_option(queue)]
     if key.step and is_partial and key.state == "unknown":
-        selection += "--count", str(cause.count)
+        selection += "--count", str(cause.count), "--keys", digest_keys(cause.intents.values())
         return suggest_resolve(names[:1], key.step, key.attempt, db, *selection, is_open=True)
     if key.step:
         suggestions = suggest_resolve(names, key.step, key.attempt, db, is_open=not key.took_effect)
@@ -142,6 +144,11 @@ def suggest_repair(cause: Cause, queue: str | None, db: str | None) -> list[tupl
     if not is_partial:
         return [("", format_command("retry", names, db=db))]
     return [("", format_command("retry", names[:1], *selection, db=db))]
+
+
+def digest_keys(intents: Iterable[UnknownEffect]) -> str:
+    """Return the value of `resolve --keys`, which changes if one job takes another's place."""
+    return digest(" ".join(sorted(each.key for each in intents)))[:KEYS_DIGEST_LENGTH]
 
 
 def format_queue_option(queue: str | None) -> list[str]:
