@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import random
 import re
 import shutil
 
-from leasekit import ResultUnavailable, add, forget, hold, result, work
+from leasekit import JobFailed, ResultUnavailable, add, forget, hold, resolve, result, work
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
 from tests.support.slow import slow
 
@@ -15,7 +16,7 @@ LEAF_TYPES = 10, 13  # the first byte of a leaf page of an index, and of a table
 class SalvageTest(DatabaseTestCase):
     def salvage(self):
         before = self.db.read_bytes()
-        status, _, warnings = self.run_in_process("salvage", "-q", "new.db")
+        status, _, warnings = self.run_in_process("salvage", "-q", "--db", str(self.db), "new.db")
         self.assertEqual((status, self.db.read_bytes()), (0, before), warnings)
         self.db = self.folder / "new.db"
         self.assertEqual([*self.folder.glob("new.db-*")], [])  # also with Apple's SQLite
@@ -161,6 +162,157 @@ class SalvageTest(DatabaseTestCase):
         self.populate()
         self.execute("PRAGMA journal_mode = DELETE")
         data = self.db.read_bytes()
-        for old, new in (b"SQLite", b"xxxxxx"), (b"TABLE", b"TA\xffLE"), (b"TABLE", b"TAXLE"):
+        for old, new in (
+            (b"SQLite", b"xxxxxx"),
+            (b"TABLE", b"TA\xffLE"),
+            (b"TABLE", b"TAXLE"),
+            (b"TABLE", b"TA\0LE"),
+            (b"epoch >= 1", b"epock >= 1"),
+            (b"typeof", b"typeog"),
+            (b"TABLE sink", b"TABLE sinc"),
+        ):
             self.db.write_bytes(data.replace(old, new))
             self.assert_refused("salvage", "new.db", message="restore a backup")
+
+    def test_schema_entry_without_text_is_unreadable(self):
+        self.populate()
+        self.execute("PRAGMA journal_mode = DELETE")
+        self.execute("PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = 7")
+        self.assert_refused("salvage", "new.db", message="restore a backup")
+
+    def test_table_whose_kind_is_garbled_is_reported(self):
+        self.populate()
+        self.db.write_bytes(self.db.read_bytes().replace(b"tablesinksink", b"tabmesinksink"))
+        self.assertIn("'sink' was not copied", self.salvage())
+
+    def zero_overflow_pages(self, text):
+        """Overwrite each page that contains the text, and is not part of a B-tree."""
+        data = bytearray(self.db.read_bytes())
+        for start in range(0, len(data), PAGE_SIZE):
+            if data[start] == 0 and text in data[start : start + PAGE_SIZE]:
+                data[start : start + PAGE_SIZE] = bytes(PAGE_SIZE)
+        self.db.write_bytes(data)
+
+    def test_job_with_an_erased_payload_is_kept_and_reported(self):
+        add(*"abcdefg", payload="x" * 6000 + "END", db=self.db)
+        add("intact", payload="\0" * 6000, db=self.db)
+        self.zero_overflow_pages(b"END")
+        self.assertRegex(self.salvage(), "'leases_queue': 7 rows .*'a', .*'e' and 2 more\n$")
+        self.assertEqual(len(self.query("SELECT * FROM leases_queue")), 8)
+
+    def test_effect_with_an_erased_result_is_not_repeated(self):
+        results = {
+            "end": "x" * 20_000 + "MARK",
+            "middle": "x" * 10_000 + "MARK" + "x" * 10_000,
+            "repeat": "x" * 10_000 + "MARK" + "x" * 10_000,
+        }
+        calls = []
+
+        def perform(held):
+            def call(key):
+                calls.append(held.name)
+                return results[held.name]
+
+            return len(held.effect("step", call, repeat=held.name == "repeat"))
+
+        add(*results, db=self.db)
+        work(lambda held: perform(held) / 0, attempts=1, db=self.db)
+        self.zero_overflow_pages(b"MARK")
+        self.assertRegex(self.salvage(), "'leases_effect': 2 rows .*: 'end', 'middle'\n")
+        self.run_in_process("retry", "--db", str(self.db))
+        work(perform, db=self.db)
+        self.assertRaises(JobFailed, result, "end", db=self.db)
+        for name in "end", "middle":
+            resolve(name, "step", attempt=1, done="found", db=self.db)
+        work(perform, db=self.db)
+        self.assertEqual([result(name, db=self.db) for name in results], [5, 5, 20_004])
+        self.assertEqual(calls, [*results, "repeat"])
+
+    def test_page_of_another_table_is_not_taken_for_a_later_version(self):
+        add(*"abcdef", db=self.db)
+        self.execute("""
+            CREATE TABLE one_row (id INTEGER PRIMARY KEY, x); INSERT INTO one_row VALUES (9, 1);
+            CREATE TABLE one_column (name); INSERT INTO one_column SELECT name FROM leases_queue""")
+        roots = self.query("SELECT name, rootpage FROM sqlite_master")
+        starts = {name: (page - 1) * PAGE_SIZE for name, page in roots}
+        data, target = bytearray(self.db.read_bytes()), starts["leases_schema"]
+        for table in "leases_queue", "one_row", "one_column":
+            data[target : target + PAGE_SIZE] = data[starts[table] : starts[table] + PAGE_SIZE]
+            self.db = self.folder / f"{table}.db"
+            self.db.write_bytes(data)
+            self.assertIn("'leases_schema'", self.salvage())
+            work(lambda held: None, db=self.db)
+            self.assertEqual(self.query("SELECT state FROM leases_queue"), [("done",)] * 6)
+            self.db.unlink()
+
+    def test_later_version_is_refused_even_with_more_rows_and_columns(self):
+        add("job", db=self.db)
+        self.execute("""PRAGMA journal_mode = DELETE;
+            ALTER TABLE leases_schema ADD note; INSERT INTO leases_schema VALUES (5, 'x')""")
+        self.assert_refused("salvage", "new.db", message="upgrade leases")
+
+
+class RandomDamageTest(DatabaseTestCase):
+    CASES = 40  # of each kind of damage
+
+    def setUp(self):
+        super().setUp()
+        self.random = random.Random(152)
+        for length in 10, 3000, 9000:
+            add(*(f"job/{length}/{n}" for n in range(4)), payload="x" * length, db=self.db)
+        add("long name " * 600, db=self.db)
+        work(lambda held: held.effect("step", lambda key: held.payload), db=self.db)
+        self.populate(300)
+        self.names = self.read_names()
+        self.data = self.db.read_bytes()
+
+    def read_names(self):
+        columns = self.query("""
+            SELECT t.name, c.name FROM sqlite_master AS t, pragma_table_info(t.name) AS c
+            WHERE t.type = 'table' AND c.name IN ('name', 'resource')""")
+        selects = [f"SELECT {column} FROM {table}" for table, column in columns]
+        return set(self.query(" UNION ".join(selects))) if selects else set()
+
+    def salvage_each(self, damage):
+        """Salvage files that `damage` has changed, and yield while `self.db` is a new copy."""
+        copy_count = 0
+        for number in range(self.CASES):
+            damage(data := bytearray(self.data))
+            source, self.db = self.folder / f"{number}.db", self.folder / f"new-{number}.db"
+            source.write_bytes(data)
+            code, _, errors = self.run_in_process("salvage", "--db", str(source), str(self.db))
+            self.assertNotIn("Traceback", errors, number)
+            self.assertEqual(source.read_bytes(), data, number)
+            self.assertEqual(code, 0 if self.db.exists() else 125, number)
+            if code:  # recent versions of SQLite cannot read the end of a partial overflow page
+                self.assertRegex(errors, "restore a backup|upgrade leases|disk I/O error", number)
+            else:
+                copy_count += 1
+                yield number
+        self.assertGreater(copy_count, self.CASES / 4)
+
+    def assert_no_name_is_invented(self, damage):
+        for number in self.salvage_each(damage):
+            self.assertEqual(self.read_names() - self.names, set(), number)
+
+    def test_zeroed_pages_invent_no_name(self):
+        def zero_pages(data):
+            for start in self.random.sample(range(0, len(data), PAGE_SIZE), 5):
+                data[start : start + PAGE_SIZE] = bytes(PAGE_SIZE)
+
+        self.assert_no_name_is_invented(zero_pages)
+
+    def test_truncation_invents_no_name(self):
+        def truncate(data):
+            del data[self.random.randrange(len(data)) :]
+
+        self.assert_no_name_is_invented(truncate)
+
+    def test_flipped_bits_give_a_sound_copy_or_advice(self):
+        def flip_bits(data):
+            in_schema = self.random.sample(range(PAGE_SIZE), self.random.randrange(2))
+            for offset in *in_schema, *self.random.sample(range(len(data)), 30):
+                data[offset] ^= 1 << self.random.randrange(8)
+
+        for number in self.salvage_each(flip_bits):
+            self.assertEqual(self.query("PRAGMA integrity_check"), [("ok",)], number)

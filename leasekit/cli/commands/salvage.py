@@ -17,14 +17,23 @@ from typing import Any, Final
 
 from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
+from leasekit.backends.storage_risks import describe_mount
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.display.messages import print_message
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.recovery.integrity import is_corruption
-from leasekit.cli.recovery.sqlite_pages import PageReader
-from leasekit.jobs.schema import EFFECT_TABLE, GET_VERSION, check_version
+from leasekit.cli.recovery.hidden_damage import has_erased_text, has_misplaced_version
+from leasekit.cli.recovery.integrity import MAX_EXAMPLES, is_corruption, shorten
+from leasekit.cli.recovery.sqlite_pages import GET_ROOT_PAGE, PageReader
+from leasekit.events.sql import EVENT_TABLE
+from leasekit.jobs.schema import (
+    EFFECT_TABLE,
+    GENERATION_TABLE,
+    GET_VERSION,
+    VERSION_TABLE,
+    check_version,
+)
 from leasekit.jobs.sql import EFFECT_VERSION, LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS, ROW_VERSION
 from leasekit.output.permissions import copy_permissions
 from leases import FULL_FSYNC
@@ -44,7 +53,7 @@ example:
   leases salvage --db jobs.db new.db"""
 
 SCHEMA: Final = "SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
-GET_ROOT_PAGE: Final = "SELECT rootpage FROM sqlite_master WHERE type = 'table' AND name = ?"
+OBJECT_KINDS: Final = "table", "index", "view", "trigger"
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
 # expression that is greatest for the latest version.
 ROW_VERSIONS: Final = {
@@ -54,7 +63,22 @@ ROW_VERSIONS: Final = {
     OLD_QUEUE_TABLE: ("name", ROW_VERSION),
     EFFECT_TABLE: ("name, step", EFFECT_VERSION),
 }
-GARBLED_SCHEMA_ERRORS: Final = "Could not decode", "syntax error", "unrecognized token"
+# Our other tables in which a row is useless once its name is erased.
+NAMED_TABLES: Final = EVENT_TABLE, GENERATION_TABLE, "leases_fence", "leases_salvaged"
+# SQLite's messages for the failures that a file's content does not cause. A garbled schema can have
+# almost any other one, and `sqlite_errorcode` requires Python 3.11.
+STORAGE_ERRORS: Final = (
+    "access permission denied",
+    "attempt to write a readonly database",
+    "database is locked",
+    "database or disk is full",
+    "disk I/O error",
+    "large file support is disabled",
+    "locking protocol",
+    "string or blob too big",
+    "unable to open",
+)
+ERASED_RESULT: Final = "damage to the database has erased it"
 INVALID_TEXT: Final = object()
 
 
@@ -88,13 +112,22 @@ def salvage(argv: Sequence[str]) -> int:
         copy_permissions(file, database)
     except BaseException as error:
         os.unlink(file)
-        if is_corruption(error) or any(text in str(error) for text in GARBLED_SCHEMA_ERRORS):
+        if _is_schema_error(error):
             message = f"the schema of {database!r} is unreadable; restore a backup"
             raise CommandError(ExitStatus.FAILED, message) from None
         raise
+    if risk := describe_mount(file):
+        print_message(risk)
     command = format_command("reconcile", db=file)
     options.note(f"before workers use {options.file!r}, run: {command}")
     return 0
+
+
+def _is_schema_error(error: BaseException) -> bool:
+    """Return whether a statement that was made from the schema has failed. Bad rows are skipped."""
+    if isinstance(error, sqlite3.Error):
+        return not str(error).startswith(STORAGE_ERRORS)
+    return isinstance(error, (ValueError, sqlite3.Warning))  # for invalid UTF-8, a NUL or a `;`
 
 
 def _copy_database(
@@ -106,8 +139,10 @@ def _copy_database(
     target.execute(FULL_FSYNC)
     source.execute("PRAGMA writable_schema = ON")  # also makes SQLite accept a truncated file
     source.execute("BEGIN")
-    schema = source.execute(SCHEMA).fetchall()
-    _refuse_newer_queue(source)
+    schema = _read_schema(source)
+    is_version_lost = has_misplaced_version(source, read_pages)
+    if not is_version_lost:
+        _refuse_newer_queue(source)
     for pragma in "encoding", "user_version", "application_id":
         (value,) = source.execute(f"PRAGMA {pragma}").fetchone()
         target.execute(f"PRAGMA {pragma} = '{value}'")
@@ -118,6 +153,9 @@ def _copy_database(
     _create_objects(target, schema, "index")
     if target.execute("SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'").fetchall():
         tables.insert(0, "sqlite_sequence")  # AUTOINCREMENT must not reuse the keys of lost rows
+    if is_version_lost and VERSION_TABLE in tables:
+        tables.remove(VERSION_TABLE)
+        print_message(f"table {VERSION_TABLE!r} has the rows of another table; none was copied")
     for table in tables:
         count = _copy_table(source, target, table, read_pages)
         options.note(f"table {table!r}: {count:,} rows copied")
@@ -129,6 +167,15 @@ def _copy_database(
     target.commit()
     # Last, so that no WAL is opened. Apple's SQLite would leave it behind, with another mode.
     target.execute(f"PRAGMA journal_mode = '{journal_mode}'").fetchall()
+
+
+def _read_schema(source: sqlite3.Connection) -> list[tuple[str, str, str]]:
+    """Return each object's kind, name and SQL as text, although damage can change their types."""
+    schema = [(str(kind), str(name), str(sql)) for kind, name, sql in source.execute(SCHEMA)]
+    for kind, name, _ in schema:
+        if kind not in OBJECT_KINDS:
+            print_message(f"{shorten(name)!r} was not copied: its entry in the schema is damaged")
+    return schema
 
 
 def _refuse_newer_queue(source: sqlite3.Connection) -> None:
@@ -182,17 +229,53 @@ def _copy_table(
         insert += f" ON CONFLICT ({key}) DO UPDATE SET {assignments}"
         insert += f" WHERE {version.format('excluded')} > {version.format(table)}"
     skipped = 0
+    erased_names = list[str]()
     for row in _readable_rows(source, table, names, read_pages):
-        if INVALID_TEXT in row or (table in ROW_VERSIONS and not _is_name(row[0])):
+        if not _is_valid(table, names, row):
             skipped += 1
             continue
+        # Such a row is kept, because an effect without its row would be repeated.
+        is_erased = table in ROW_VERSIONS and has_erased_text(row)
+        if is_erased and table == EFFECT_TABLE:
+            row = _without_erased_result(dict(zip(names, row, strict=True)))
         try:
             target.execute(insert, row)
         except sqlite3.IntegrityError:
             skipped += 1
+            continue
+        if is_erased:
+            erased_names.append(row[0])
     if skipped:
         print_message(f"table {table!r}: {skipped:,} invalid rows skipped")
+    if erased_names:
+        _report_erased(table, erased_names)
     return int(target.execute(f"SELECT count(*) FROM {_quote(table)}").fetchone()[0])
+
+
+def _is_valid(table: str, columns: list[str], row: tuple[Any, ...]) -> bool:
+    """Return whether a row's text can be decoded and, in our tables, its name is intact."""
+    if INVALID_TEXT in row:
+        return False
+    if table in NAMED_TABLES and "name" in columns:
+        return not has_erased_text([row[columns.index("name")]])
+    return table not in ROW_VERSIONS or _is_name(row[0])
+
+
+def _without_erased_result(effect: dict[str, Any]) -> tuple[Any, ...]:
+    """Return the row of a step that lacks its result, so that `resolve --done` can supply one."""
+    if has_erased_text([effect.get("result")]) and "result_error" in effect:
+        effect = {**effect, "result": None, "result_error": ERASED_RESULT}
+    return tuple(effect.values())
+
+
+def _report_erased(table: str, names: list[str]) -> None:
+    distinct = list(dict.fromkeys(names))
+    listed = ", ".join(repr(shorten(name)) for name in distinct[:MAX_EXAMPLES])
+    others = f" and {len(distinct) - MAX_EXAMPLES:,} more" if len(distinct) > MAX_EXAMPLES else ""
+    print_message(
+        f"table {table!r}: {len(names):,} rows were kept although part of a value is erased: "
+        f"{listed}{others}"
+    )
 
 
 def _readable_rows(
@@ -219,13 +302,22 @@ def _readable_rows(
             if key in copied:
                 continue
             copied.add(key)
-            try:
-                rows = source.execute(f"{select} WHERE {rowid} = ?", (key,)).fetchall()
-            except sqlite3.DatabaseError as error:  # a long value continues on a damaged page
-                if not is_corruption(error):
-                    raise
-                continue
+            rows = _select_if_intact(source, f"{select} WHERE {rowid} = ?", key)
+            if not rows and table == EFFECT_TABLE:  # only a step with `repeat` may lose its row
+                with_erased_result = select.replace(_quote("result"), "char(0)")
+                query = f"{with_erased_result} WHERE {rowid} = ? AND NOT may_repeat"
+                rows = _select_if_intact(source, query, key)
             yield from (tuple(values) for _key, *values in rows)
+
+
+def _select_if_intact(source: sqlite3.Connection, query: str, rowid: int) -> list[Any]:
+    """Return a query's rows, or none if a long value continues on a damaged page."""
+    try:
+        return source.execute(query, (rowid,)).fetchall()
+    except sqlite3.DatabaseError as error:
+        if not is_corruption(error):
+            raise
+        return []
 
 
 def _rowid_column(source: sqlite3.Connection, table: str) -> str | None:

@@ -197,7 +197,7 @@ def _check_integrity(
         if not str(error).startswith(("unknown function", "no such function", "no such collation")):
             raise
         # An application's table depends on code that only the application registers.
-        notes.append(Problem("application tables were not fully checked", [_shorten(str(error))]))
+        notes.append(Problem("application tables were not fully checked", [shorten(str(error))]))
         pragmas = [f"integrity_check({table})" for table in sorted(tables)]
         if sqlite3.sqlite_version_info < SINGLE_TABLE_CHECK_VERSION:
             notes.append(Problem("nor were the lease tables, which requires SQLite 3.33"))
@@ -234,16 +234,17 @@ def _check_consistency(
     for rule, rows in zip(rules, read(queries), strict=True):
         if rows:
             total = rows[0][-1]
-            examples = [rule.example.format(_shorten(str(name)), *rest) for name, *rest in rows]
+            examples = [rule.example.format(shorten(str(name)), *rest) for name, *rest in rows]
             problem = Problem(f"{rule.summary}: {total:,}", examples)
             (inconsistencies if rule.is_damage else notes).append(problem)
     return CheckReport(inconsistencies=inconsistencies, notes=notes)
 
 
 def _corrupt(errors: list[str]) -> CheckReport:
-    examples = [_shorten(error) for error in errors[:MAX_EXAMPLES]]
+    examples = [shorten(error) for error in errors[:MAX_EXAMPLES]]
     return CheckReport(corruption=[Problem("SQLite integrity check failed", examples)])
 
 
-def _shorten(text: str) -> str:
+def shorten(text: str) -> str:
+    """Return as much of a name or a message as an example may have."""
     return text if len(text) <= MAX_EXAMPLE_LENGTH else f"{text[:MAX_EXAMPLE_LENGTH]}..."

@@ -10,6 +10,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import BinaryIO, Final
 
+GET_ROOT_PAGE: Final = """
+SELECT CAST(ifnull(rootpage, 0) AS INTEGER) FROM sqlite_master WHERE type = 'table' AND name = ?
+"""
 # A WITHOUT ROWID table is stored as an index, whose interior pages contain rows too.
 INDEX_INTERIOR: Final = 2
 TABLE_INTERIOR: Final = 5
@@ -17,7 +20,8 @@ INDEX_LEAF: Final = 10
 TABLE_LEAF: Final = 13
 ENCODINGS: Final = {2: "utf-16-le", 3: "utf-16-be"}  # any other number means UTF-8
 INTEGER_SIZES: Final = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}  # in bytes, by serial type
-CONSTANTS: Final = {0: None, 8: 0, 9: 1}  # by serial type
+NULL_TYPE: Final = 0
+CONSTANTS: Final = {NULL_TYPE: None, 8: 0, 9: 1}  # by serial type
 FIRST_TEXT_TYPE: Final = 13  # the higher odd types are longer texts
 MAX_DEPTH: Final = 20  # SQLite's own limit
 DAMAGE_ERRORS: Final = IndexError, ValueError, struct.error
@@ -43,6 +47,15 @@ class PageReader:
                     _, offset = _read_varint(cell, 0)  # the size of the row
                     rowid, _ = _read_varint(cell, offset)
                     yield rowid - 2**64 if rowid >= 2**63 else rowid
+
+    def list_serial_types(self, root_page: int) -> Iterator[list[int]]:
+        """Yield the types of the stored fields of each intact row of an ordinary table."""
+        for kind, cell in self._list_cells(root_page, set()):
+            with suppress(*DAMAGE_ERRORS):
+                if kind == TABLE_LEAF:
+                    _, offset = _read_varint(cell, 0)  # the size of the row
+                    _, offset = _read_varint(cell, offset)  # its rowid
+                    yield _read_header(cell[offset:])[0]
 
     def list_records(self, root_page: int) -> Iterator[Record]:
         """Yield the intact rows of a WITHOUT ROWID table of integers and texts, key first."""
@@ -96,11 +109,9 @@ class PageReader:
         return bytes(payload[:size])
 
     def _decode(self, payload: bytes) -> Record:
-        header_size, offset = _read_varint(payload, 0)
-        start = header_size
+        serial_types, start = _read_header(payload)
         values: list[str | int | None] = []
-        while offset < header_size:
-            serial_type, offset = _read_varint(payload, offset)
+        for serial_type in serial_types:
             if serial_type in CONSTANTS:
                 values.append(CONSTANTS[serial_type])
             elif size := INTEGER_SIZES.get(serial_type):
@@ -115,6 +126,16 @@ class PageReader:
         if start != len(payload):
             raise ValueError
         return tuple(values)
+
+
+def _read_header(record: bytes | memoryview) -> tuple[list[int], int]:
+    """Return the serial types of a record's fields, and the offset of the first value."""
+    header_size, offset = _read_varint(record, 0)
+    serial_types = []
+    while offset < header_size:
+        serial_type, offset = _read_varint(record, offset)
+        serial_types.append(serial_type)
+    return serial_types, header_size
 
 
 def _read_varint(data: bytes | memoryview, offset: int) -> tuple[int, int]:
