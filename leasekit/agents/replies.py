@@ -18,7 +18,8 @@ IDLE_EVENTS: Final = "ping", "keepalive", "heartbeat"  # which any format can ha
 KNOWN_EVENT: Final = re.compile(r"(?:message|content_block)_(?:start|delta|stop)|response\..+")
 FINAL_EVENTS: Final = "message_stop", "response.completed", "response.incomplete"
 FAILED_EVENTS: Final = "error", "response.failed", "response.error"
-EVENT_END: Final = re.compile(rb"\r?\n\r?\n|\r\r")
+# Two line ends. After LF CR, the next byte shows whether the second one is CRLF.
+EVENT_END: Final = re.compile(rb"\r?\n\r?\n|\r\r|\n\r(?=[^\n])")
 FIRST_ID: Final = re.compile(rb'"id"\s*:\s*"([^"]+)"')
 # Only an event that matches can end a stream or name a tool. The others only show its format.
 MAY_END: Final = re.compile(
@@ -127,7 +128,8 @@ class EventStream:
         visible = bytes(self._unparsed[:visible_length])
         del self._unparsed[:parsed_length]
         if is_last:  # some servers omit `[DONE]`, or a last newline
-            self._read_event(bytes(self._unparsed), is_terminated=False)
+            last_event = bytes(self._unparsed)
+            self._read_event(last_event, is_terminated=last_event.endswith(b"\n\r"))
             self.is_complete |= self._has_finish_reason
         return visible
 

@@ -2,6 +2,7 @@
 
 import io
 import os
+import random
 import sqlite3
 import subprocess
 import sys
@@ -25,6 +26,49 @@ posix_only = unittest.skipUnless(os.name == "posix", "`leases work` requires POS
 class OneBytePipe(io.BytesIO):
     def read1(self, size):
         return super().read1(1)
+
+
+class UnevenPipe(io.BytesIO):
+    def read1(self, size):
+        return super().read1(self.tell() % 7 + 1)
+
+
+class GeneratedListTest(unittest.TestCase):
+    """Any list survives each encoding and separator in docs/reference/input.md."""
+
+    # In UTF-16, UTF-32 or Shift JIS, some of these contain the byte of LF, CR or a backslash.
+    CHARACTERS = "ab/-, ;\"'\\\t\x0b\x85\xa0é\u010a\u0a0d\u0d0a\u2028\ufeff表上\U0001f600"
+    UNMARKED = "utf-8", "cp1252", "shift_jis", "gbk"
+    MARKED = "utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"
+
+    def setUp(self):
+        self.random = random.Random(152)
+
+    def generate_names(self, encoding, characters):
+        usable = characters.encode(encoding, "ignore").decode(encoding)
+        lengths = self.random.choices(range(1, 8), k=self.random.randrange(8))
+        return ["".join(self.random.choices(usable, k=length)) for length in lengths]
+
+    def format_line(self, name):
+        cell = self.random.choice([name, '"' + name.replace('"', '""') + '"'])
+        return cell + self.random.choice(["", " "]) + self.random.choice(["\n", "\r\n", "\r"])
+
+    def test_lines_give_the_same_names(self):
+        formats = [("\ufeff", each, "cp1252") for each in self.MARKED]
+        # Windows tries UTF-8 first, and some text in another encoding is also valid in that one.
+        unmarked = self.UNMARKED[:1] if os.name == "nt" else self.UNMARKED
+        formats += [("", each, each) for each in unmarked]
+        for mark, encoding, locale_encoding in formats * 40:
+            # Padding, quotes and delimiters are significant only inside a name.
+            names = [f"<{each}>" for each in self.generate_names(encoding, self.CHARACTERS)]
+            data = (mark + "".join(map(self.format_line, names))).encode(encoding)
+            self.assertEqual(read_lines(UnevenPipe(data), locale_encoding), names, data)
+
+    def test_null_separated_list_gives_the_same_names(self):
+        for encoding in self.UNMARKED * 40:
+            names = self.generate_names(encoding, self.CHARACTERS + "\r\n")
+            data = ("\0".join(names) + self.random.choice(["", "\0"])).encode(encoding)
+            self.assertEqual(read_exact(UnevenPipe(data), encoding), names, data)
 
 
 class NameListTest(QueueCommandTestCase):

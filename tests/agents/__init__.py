@@ -1,0 +1,1 @@
+"""Tests of `leasekit.agents` that need no HTTP library."""
