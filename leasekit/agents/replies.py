@@ -18,8 +18,9 @@ IDLE_EVENTS: Final = "ping", "keepalive", "heartbeat"  # which any format can ha
 KNOWN_EVENT: Final = re.compile(r"(?:message|content_block)_(?:start|delta|stop)|response\..+")
 FINAL_EVENTS: Final = "message_stop", "response.completed", "response.incomplete"
 FAILED_EVENTS: Final = "error", "response.failed", "response.error"
-# Two line ends. After LF CR, the next byte shows whether the second one is CRLF.
-EVENT_END: Final = re.compile(rb"\r?\n\r?\n|\r\r|\n\r(?=[^\n])")
+# Two line ends. After LF CR, the next byte shows whether the second one is CRLF. They do not end
+# `[DONE]`, because an error after it would then fail a reply that earlier releases have recorded.
+EVENT_END: Final = re.compile(rb"\r?\n\r?\n|\r\r|(?<!\[DONE\])(?<!\[DONE\]\r)\n\r(?=[^\n])")
 FIRST_ID: Final = re.compile(rb'"id"\s*:\s*"([^"]+)"')
 # Only an event that matches can end a stream or name a tool. The others only show its format.
 MAY_END: Final = re.compile(

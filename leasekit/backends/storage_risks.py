@@ -66,7 +66,7 @@ def _log_warning(message: str) -> None:
 def describe_mount(database: str) -> str | None:
     """Return a warning if a file's directory is known to be on a shared mount."""
     if sys.platform == "linux":
-        with suppress(OSError):
+        with suppress(Exception):  # an audit hook that forbids `ctypes` can raise any exception
             directory = os.path.dirname(os.path.realpath(database))
             if kind := SHARED_FILE_SYSTEMS.get(file_system_type(directory)):
                 return (

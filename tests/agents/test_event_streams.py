@@ -1,6 +1,6 @@
 """An event stream gets the same verdict however its bytes are split and its lines are ended.
 
-The streams have one choice, and nothing after `[DONE]`. See "What is recorded" in the reference.
+The generated streams have one choice, and nothing after `[DONE]`.
 """
 
 import json
@@ -107,3 +107,8 @@ class EventStreamTest(unittest.TestCase):
                 if not data.endswith(b"\n\r"):  # such a last event is passed on with the end
                     self.assertEqual(own_visible, visible, chunks)
         self.assertGreater(len(verdicts), 10)
+
+    def test_error_after_a_done_that_ends_in_lf_cr_does_not_fail_the_reply(self):
+        start, error = chat_event("stop")[0] + b"\n\n" + DONE[0], data_event({"error": "closed"})[0]
+        for end in b"\n\r", b"\r\n\r":
+            self.assertEqual(judge([start + end + error + b"\n\n"], False), judge([start], False))

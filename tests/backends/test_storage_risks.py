@@ -9,8 +9,9 @@ import unittest
 from contextlib import redirect_stderr
 from unittest import mock
 
-from leasekit import add, status
+from leasekit import add, connect, status
 from leasekit.backends import storage_risks
+from leasekit.libc import file_system_type
 from leasekit.testing import check_replay, explore, run_job
 from tests.cli.support import NO_DAMAGE
 from tests.support.commands import CommandTest
@@ -63,10 +64,22 @@ class SharedMountTest(CommandTest):
         self.statfs.side_effect = lambda path: NFS if path == str(shared) else EXT4
         self.assertIn("is on NFS", self.run_in_process("add", "job")[2])
 
-    def test_failure_of_statfs_is_ignored(self):
-        self.statfs.side_effect = OSError
-        self.assertEqual(self.run_in_process("add", "job"), (0, "", ""))
-        self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
+    def test_missing_or_forbidden_ctypes_is_ignored(self):
+        self.statfs.side_effect = file_system_type
+        forbidden = mock.Mock(**{"CDLL.side_effect": RuntimeError("an audit hook forbids it")})
+        for name, ctypes in ("missing.db", None), ("forbidden.db", forbidden):
+            self.environment["LEASES_DB"] = str(self.folder / name)
+            with mock.patch.dict(sys.modules, ctypes=ctypes):
+                self.assertEqual(self.run_in_process("add", "job"), (0, "", ""))
+                self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
+
+    def test_handle_logs_on_the_callers_thread(self):
+        """The caller can be a logging handler, whose lock another thread would wait for."""
+        with self.assertLogs("leasekit") as logs, connect(self.db) as db:
+            caller = threading.Thread(target=add, args=["job"], kwargs={"db": db})
+            caller.start()
+            caller.join()
+        self.assertEqual([record.thread for record in logs.records], [caller.ident])
 
     def test_temporary_databases_get_no_warning(self):
         with self.assert_silent():

@@ -169,6 +169,7 @@ class SalvageTest(DatabaseTestCase):
             (b"TABLE", b"TA\0LE"),
             (b"epoch >= 1", b"epock >= 1"),
             (b"typeof", b"typeog"),
+            (b"result", b"resulu"),
             (b"TABLE sink", b"TABLE sinc"),
         ):
             self.db.write_bytes(data.replace(old, new))
@@ -197,8 +198,24 @@ class SalvageTest(DatabaseTestCase):
         add(*"abcdefg", payload="x" * 6000 + "END", db=self.db)
         add("intact", payload="\0" * 6000, db=self.db)
         self.zero_overflow_pages(b"END")
-        self.assertRegex(self.salvage(), "'leases_queue': 7 rows .*'a', .*'e' and 2 more\n$")
+        self.assertRegex(self.salvage(), "'leases_queue': .* 'a', .*'e' and 2 more is partly erased")
         self.assertEqual(len(self.query("SELECT * FROM leases_queue")), 8)
+
+    def test_erased_result_of_a_job_is_unavailable(self):
+        add("job", db=self.db)
+        work(lambda held: "x" * 6000 + "END", db=self.db)
+        self.zero_overflow_pages(b"END")
+        self.assertIn("'job'", self.salvage())
+        self.assertRaises(ResultUnavailable, result, "job", db=self.db)
+
+    def test_row_that_an_index_cannot_evaluate_is_skipped(self):
+        self.populate()
+        self.execute("""
+            CREATE TABLE app (a); INSERT INTO app VALUES (1), (-9223372036854775808);
+            CREATE INDEX by_size ON app (abs(a + 1));
+            PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = replace(sql, 'a + 1', 'a')
+        """)
+        self.assertIn("'app': 1 invalid rows", self.salvage())
 
     def test_effect_with_an_erased_result_is_not_repeated(self):
         results = {
@@ -218,7 +235,7 @@ class SalvageTest(DatabaseTestCase):
         add(*results, db=self.db)
         work(lambda held: perform(held) / 0, attempts=1, db=self.db)
         self.zero_overflow_pages(b"MARK")
-        self.assertRegex(self.salvage(), "'leases_effect': 2 rows .*: 'end', 'middle'\n")
+        self.assertRegex(self.salvage(), "'leases_effect': .* 'end', 'middle' is partly erased")
         self.run_in_process("retry", "--db", str(self.db))
         work(perform, db=self.db)
         self.assertRaises(JobFailed, result, "end", db=self.db)

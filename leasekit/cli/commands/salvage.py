@@ -78,7 +78,7 @@ STORAGE_ERRORS: Final = (
     "string or blob too big",
     "unable to open",
 )
-ERASED_RESULT: Final = "damage to the database has erased it"
+ERASED_RESULT: Final = "the result was erased by damage to the database"
 INVALID_TEXT: Final = object()
 
 
@@ -126,8 +126,12 @@ def salvage(argv: Sequence[str]) -> int:
 def _is_schema_error(error: BaseException) -> bool:
     """Return whether a statement that was made from the schema has failed. Bad rows are skipped."""
     if isinstance(error, sqlite3.Error):
-        return not str(error).startswith(STORAGE_ERRORS)
+        return not _is_storage_error(error)
     return isinstance(error, (ValueError, sqlite3.Warning))  # for invalid UTF-8, a NUL or a `;`
+
+
+def _is_storage_error(error: sqlite3.Error) -> bool:
+    return str(error).startswith(STORAGE_ERRORS)
 
 
 def _copy_database(
@@ -228,6 +232,7 @@ def _copy_table(
         assignments = ", ".join(f"{name} = excluded.{name}" for name in map(_quote, names))
         insert += f" ON CONFLICT ({key}) DO UPDATE SET {assignments}"
         insert += f" WHERE {version.format('excluded')} > {version.format(table)}"
+    target.executemany(insert, [])  # a garbled schema must fail here, and not for each row
     skipped = 0
     erased_names = list[str]()
     for row in _readable_rows(source, table, names, read_pages):
@@ -236,11 +241,13 @@ def _copy_table(
             continue
         # Such a row is kept, because an effect without its row would be repeated.
         is_erased = table in ROW_VERSIONS and has_erased_text(row)
-        if is_erased and table == EFFECT_TABLE:
+        if is_erased:
             row = _without_erased_result(dict(zip(names, row, strict=True)))
         try:
             target.execute(insert, row)
-        except sqlite3.IntegrityError:
+        except (sqlite3.IntegrityError, sqlite3.OperationalError) as error:
+            if _is_storage_error(error):  # otherwise a constraint or an index rejects the row
+                raise
             skipped += 1
             continue
         if is_erased:
@@ -261,11 +268,11 @@ def _is_valid(table: str, columns: list[str], row: tuple[Any, ...]) -> bool:
     return table not in ROW_VERSIONS or _is_name(row[0])
 
 
-def _without_erased_result(effect: dict[str, Any]) -> tuple[Any, ...]:
-    """Return the row of a step that lacks its result, so that `resolve --done` can supply one."""
-    if has_erased_text([effect.get("result")]) and "result_error" in effect:
-        effect = {**effect, "result": None, "result_error": ERASED_RESULT}
-    return tuple(effect.values())
+def _without_erased_result(row: dict[str, Any]) -> tuple[Any, ...]:
+    """Mark the erased result of a job or a step as missing, so that the usual remedies apply."""
+    if "result_error" in row and has_erased_text([row.get("result")]):
+        row = {**row, "result": None, "result_error": ERASED_RESULT}
+    return tuple(row.values())
 
 
 def _report_erased(table: str, names: list[str]) -> None:
@@ -273,8 +280,8 @@ def _report_erased(table: str, names: list[str]) -> None:
     listed = ", ".join(repr(shorten(name)) for name in distinct[:MAX_EXAMPLES])
     others = f" and {len(distinct) - MAX_EXAMPLES:,} more" if len(distinct) > MAX_EXAMPLES else ""
     print_message(
-        f"table {table!r}: {len(names):,} rows were kept although part of a value is erased: "
-        f"{listed}{others}"
+        f"table {table!r}: a value of {listed}{others} is partly erased, but its row was kept; "
+        "see docs/operations/backup-and-restore.md"
     )
 
 
