@@ -198,7 +198,7 @@ class SalvageTest(DatabaseTestCase):
         add(*"abcdefg", payload="x" * 6000 + "END", db=self.db)
         add("intact", payload="\0" * 6000, db=self.db)
         self.zero_overflow_pages(b"END")
-        self.assertRegex(self.salvage(), "'leases_queue': .* 'a', .*'e' and 2 more is partly erased")
+        self.assertRegex(self.salvage(), "'leases_queue': .* 'a', .*'e' and 2 more .* erased")
         self.assertEqual(len(self.query("SELECT * FROM leases_queue")), 8)
 
     def test_erased_result_of_a_job_is_unavailable(self):

@@ -232,7 +232,6 @@ def _copy_table(
         assignments = ", ".join(f"{name} = excluded.{name}" for name in map(_quote, names))
         insert += f" ON CONFLICT ({key}) DO UPDATE SET {assignments}"
         insert += f" WHERE {version.format('excluded')} > {version.format(table)}"
-    target.executemany(insert, [])  # a garbled schema must fail here, and not for each row
     skipped = 0
     erased_names = list[str]()
     for row in _readable_rows(source, table, names, read_pages):
@@ -243,20 +242,27 @@ def _copy_table(
         is_erased = table in ROW_VERSIONS and has_erased_text(row)
         if is_erased:
             row = _without_erased_result(dict(zip(names, row, strict=True)))
-        try:
-            target.execute(insert, row)
-        except (sqlite3.IntegrityError, sqlite3.OperationalError) as error:
-            if _is_storage_error(error):  # otherwise a constraint or an index rejects the row
-                raise
+        if not _try_insert(target, insert, row):
             skipped += 1
-            continue
-        if is_erased:
+        elif is_erased:
             erased_names.append(row[0])
     if skipped:
         print_message(f"table {table!r}: {skipped:,} invalid rows skipped")
     if erased_names:
         _report_erased(table, erased_names)
     return int(target.execute(f"SELECT count(*) FROM {_quote(table)}").fetchone()[0])
+
+
+def _try_insert(target: sqlite3.Connection, insert: str, row: tuple[Any, ...]) -> bool:
+    """Insert a row. Return False if a constraint or an index's expression rejects it."""
+    try:
+        target.execute(insert, row)
+    except (sqlite3.IntegrityError, sqlite3.OperationalError) as error:
+        if _is_storage_error(error):
+            raise
+        target.executemany(insert, [])  # fails too if the cause is a garbled schema
+        return False
+    return True
 
 
 def _is_valid(table: str, columns: list[str], row: tuple[Any, ...]) -> bool:
