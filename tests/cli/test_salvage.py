@@ -178,7 +178,9 @@ class SalvageTest(DatabaseTestCase):
     def test_schema_entry_without_text_is_unreadable(self):
         self.populate()
         self.execute("PRAGMA journal_mode = DELETE")
-        self.execute("PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = 7")
+        data = bytearray(self.db.read_bytes())
+        data[data.index(b"tablesinksink") - 1] ^= 1  # the type of its SQL is now BLOB
+        self.db.write_bytes(data)
         self.assert_refused("salvage", "new.db", message="restore a backup")
 
     def test_table_whose_kind_is_garbled_is_reported(self):
@@ -212,9 +214,8 @@ class SalvageTest(DatabaseTestCase):
         self.populate()
         self.execute("""
             CREATE TABLE app (a); INSERT INTO app VALUES (1), (-9223372036854775808);
-            CREATE INDEX by_size ON app (abs(a + 1));
-            PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = replace(sql, 'a + 1', 'a')
-        """)
+            CREATE INDEX by_size ON app (abs(a + 1))""")
+        self.db.write_bytes(self.db.read_bytes().replace(b"abs(a + 1)", b"abs(a + 0)"))
         self.assertIn("'app': 1 invalid rows", self.salvage())
 
     def test_effect_with_an_erased_result_is_not_repeated(self):

@@ -18,6 +18,19 @@ MAX_EXAMPLES: Final = 5  # reported for each kind of problem
 MAX_EXAMPLE_LENGTH: Final = 120  # characters
 DEFAULT_MARGIN: Final = 1000  # of `leases reconcile`
 SINGLE_TABLE_CHECK_VERSION: Final = 3, 33
+# SQLite's messages for the failures that a file's content does not cause. A garbled schema can have
+# almost any other one, and `sqlite_errorcode` requires Python 3.11.
+STORAGE_ERRORS: Final = (
+    "access permission denied",
+    "attempt to write a readonly database",
+    "database is locked",
+    "database or disk is full",
+    "disk I/O error",
+    "large file support is disabled",
+    "locking protocol",
+    "string or blob too big",
+    "unable to open",
+)
 
 _Rows = list[tuple[Any, ...]]
 
@@ -154,6 +167,11 @@ def is_corruption(error: BaseException) -> bool:
     # I/O errors raise subclasses (`sqlite_errorcode` requires Python 3.11). UnicodeDecodeError is
     # raised instead when SQLite's message quotes a garbled schema.
     return type(error) in (sqlite3.DatabaseError, UnicodeDecodeError)
+
+
+def is_storage_error(error: sqlite3.Error) -> bool:
+    """Return whether an error says nothing about the content of the file."""
+    return str(error).startswith(STORAGE_ERRORS)
 
 
 def _check_snapshot(path: str, uri_parameters: str) -> CheckReport:
