@@ -9,6 +9,7 @@ import shutil
 from leasekit import JobFailed, ResultUnavailable, add, forget, hold, resolve, result, work
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
 from tests.support.slow import slow
+from tests.support.wal_files import remove_kept_files
 
 LEAF_TYPES = 10, 13  # the first byte of a leaf page of an index, and of a table
 
@@ -261,6 +262,7 @@ class SalvageTest(DatabaseTestCase):
             self.assertIn("'leases_schema'", self.salvage())
             work(lambda held: None, db=self.db)
             self.assertEqual(self.query("SELECT state FROM leases_queue"), [("done",)] * 6)
+            remove_kept_files(self.db)
             self.db.unlink()
 
     def test_later_version_is_refused_even_with_more_rows_and_columns(self):

@@ -16,6 +16,7 @@ SDK = "Turn off an SDK's retries"
 CHECK = "Confirm an earlier call"
 NOT_PERFORMED = "Report that nothing happened"
 JOB = "invoice/45"
+KEYS_DIGEST = re.compile(r"(?<=--keys )[0-9a-f]{8}\b")  # random, as the keys are
 KEY = re.compile("[0-9a-f]{32}")
 
 
@@ -104,5 +105,6 @@ class EffectsGuideTest(ExampleTest):
         add(*(f"welcome/{number}" for number in range(1, 51)), db=self.db)
         work(lambda held: held.effect("mail", send), attempts=1, db=self.db)
         _, documented = code_blocks(PAGE, "text")
-        for part in documented.split("...\n"):
-            self.assertIn(part, self.run_in_process("status")[1])
+        printed = KEYS_DIGEST.sub("", self.run_in_process("status")[1])
+        for part in KEYS_DIGEST.sub("", documented).split("...\n"):
+            self.assertIn(part, printed)
