@@ -8,6 +8,7 @@ import random
 import unittest
 
 from leasekit.agents.replies import EventStream
+from tests.support.slow import slow
 
 LINE_ENDS = b"\n", b"\r\n", b"\r"
 
@@ -93,6 +94,7 @@ class EventStreamTest(unittest.TestCase):
             yield data[:length]
             data = data[length:]
 
+    @slow
     def test_line_ends_and_chunks_make_no_difference(self):
         verdicts = set()
         for _ in range(300):

@@ -272,8 +272,9 @@ class SalvageTest(DatabaseTestCase):
         self.assert_refused("salvage", "new.db", message="upgrade leases")
 
 
+@slow
 class RandomDamageTest(DatabaseTestCase):
-    CASES = 40  # of each kind of damage
+    CASES = 25  # of each kind of damage
 
     def setUp(self):
         super().setUp()

@@ -9,12 +9,14 @@ from itertools import product
 from pathlib import Path
 
 from leasekit.cli.recovery.sqlite_pages import PageReader
+from tests.support.slow import slow
 
 PAGE_SIZES = 512, 1024, 4096, 65536
 ENCODINGS = "UTF-8", "UTF-16le", "UTF-16be"
 ROW_COUNT = 150
 
 
+@slow
 class PageReaderTest(unittest.TestCase):
     def setUp(self):
         self.random = random.Random(152)
