@@ -204,6 +204,12 @@ class SalvageTest(DatabaseTestCase):
         self.assertRegex(self.salvage(), "'leases_queue': .* 'a', .*'e' and 2 more .* erased")
         self.assertEqual(len(self.query("SELECT * FROM leases_queue")), 8)
 
+    def test_job_with_an_erased_name_is_skipped(self):
+        add("damaged", "intact", db=self.db)
+        self.execute("UPDATE leases_queue SET name = 'dam' || char(0) WHERE name = 'damaged'")
+        self.assertIn("'leases_queue': 1 invalid rows", self.salvage())
+        self.assertEqual(self.query("SELECT name FROM leases_queue"), [("intact",)])
+
     def test_erased_result_of_a_job_is_unavailable(self):
         add("job", db=self.db)
         work(lambda held: "x" * 6000 + "END", db=self.db)
