@@ -33,8 +33,8 @@ _Result = TypeVar("_Result")
 def current() -> Held:
     """Return the `Held` of the innermost job, or hold with `once=True`, that is running this code.
 
-    Tasks, `asyncio.to_thread` and the frameworks' threads inherit it. With your own thread pool,
-    submit `contextvars.copy_context().run`.
+    Tasks, `asyncio.to_thread` and most frameworks' threads inherit it, but not those of smolagents.
+    With your own thread pool, submit `contextvars.copy_context().run`.
 
     Returns:
         What the handler or the block has received.

@@ -38,6 +38,11 @@ def locate(db: DatabaseArgument = None) -> Backend:
             raise ValueError(
                 f"no database specified: use --db (db= in Python) or set {DB_VARIABLE}"
             )
+    if not isinstance(db, str | bytes) and not hasattr(db, "__fspath__"):
+        raise TypeError(
+            f"db must be a path, a URL or a handle from leasekit.connect, not {type(db).__name__}; "
+            "to add a job on a connection of your own, use leasekit.sql.add"
+        )
     address = os.fspath(db)
     if not isinstance(address, str):
         raise TypeError(f"db must be a str or a path of str, not {type(address).__name__}")

@@ -197,7 +197,11 @@ def _to_milliseconds(since: Since, now: int) -> int:
     if since is None:
         return 0
     if not isinstance(since, datetime):
-        return now - round(min(to_seconds("since", since) * 1000, now))
+        try:
+            return now - round(min(to_seconds("since", since) * 1000, now))
+        except TypeError:
+            accepted = "an int or a float of seconds, a timedelta or a datetime"
+            raise TypeError(f"since must be {accepted}, not {type(since).__name__}") from None
     try:
         return (since.astimezone(timezone.utc) - UNIX_EPOCH) // MILLISECOND
     except (OverflowError, OSError, ValueError):

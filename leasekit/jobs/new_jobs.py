@@ -34,8 +34,11 @@ def check_new_jobs(
     names: Collection[str], payload: object, queue: str, delay: float | timedelta, priority: int
 ) -> JobOptions:
     """Validate the arguments of `leasekit.add`, which describes them."""
-    for name in names:
-        check_job_name(name)
+    try:
+        for name in names:
+            check_job_name(name)
+    except TypeError as error:
+        raise TypeError(f"{error}; pass a job's input as payload=") from None
     check_queue_name(queue)
     if type(priority) is bool or not isinstance(priority, int):
         raise TypeError(f"priority must be an int, not {type(priority).__name__}")

@@ -21,7 +21,7 @@ from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
 from leasekit.jobs import sql, transitions, values
 from leasekit.jobs.events import describe_cancel, describe_retry
-from leasekit.jobs.names import check_queue_name, quoted
+from leasekit.jobs.names import check_job_name, check_queue_name, quoted
 from leasekit.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.schema import DEFAULT_QUEUE
@@ -116,7 +116,9 @@ def prepare_add_many(
     if not isinstance(jobs, Mapping):
         raise TypeError(f"jobs must map names to payloads, and cannot be a {type(jobs).__name__}")
     names = list(jobs)
-    options = check_new_jobs(names, None, queue, delay, priority)
+    for name in names:  # not in `check_new_jobs`, whose error would suggest `payload=`
+        check_job_name(name)
+    options = check_new_jobs((), None, queue, delay, priority)
     payloads = [values.encode(f"the payload of {quoted(name)}", jobs[name]) for name in names]
     return partial(_add, names, options, payloads)
 

@@ -2,8 +2,11 @@
 
 import asyncio
 import math
+import sqlite3
 import threading
 from collections import UserDict
+from contextlib import closing
+from datetime import datetime
 from unittest import mock
 
 from leasekit import (
@@ -93,6 +96,7 @@ class PayloadTest(QueueTestCase):
             ({"new": 1, "bad": {1}}, TypeError, "'bad'"),
             ({"new": 1, "": 1}, ValueError, "empty"),
             (["new"], TypeError, "list"),
+            ({"new": 1, 2: 1}, TypeError, "must be a str, not int$"),
         ):
             self.assertRaisesRegex(error, message, add_many, jobs)
         self.assertEqual(self.jobs("name"), [("a",), ("b",)])
@@ -124,6 +128,18 @@ class PayloadTest(QueueTestCase):
                     with self.assertRaisesRegex((TypeError, ValueError), option):
                         add("a", "b", **{option: value})
         self.assertEqual(self.jobs("name"), [("first",)])
+
+    def test_argument_of_a_wrong_type_names_what_is_accepted(self):
+        add()
+        with closing(sqlite3.connect(":memory:")) as connection:
+            for call, accepted in (
+                (lambda: add("a", {"to": 1}), "payload="),
+                (lambda: add("a", delay=datetime.now()), "timedelta"),
+                (lambda: history(since="1d"), "timedelta or a datetime"),
+                (lambda: add("a", db=connection), "path, a URL or a handle.*leasekit.sql.add"),
+            ):
+                with self.subTest(accepted):
+                    self.assertRaisesRegex(TypeError, accepted, call)
 
     def test_adding_the_same_job_again_changes_nothing(self):
         add("a", payload={"x": 1, "y": 2}, priority=3)
