@@ -61,6 +61,17 @@ class GuideTest(RecipeTest):
         result = doctest.DocTestRunner(verbose=False).run(example, out=report.append)
         self.assertEqual((result.failed, result.attempted), (0, 3), "".join(report))
 
+    def test_stalled_increment_starts_again_after_a_takeover(self) -> None:
+        def stall_then_convert(value: object) -> int:
+            del self.namespace["int"]
+            self.tick += 30_000
+            self.assertEqual(self.call("increment", "r"), 1)
+            return int(value)
+
+        self.namespace["int"] = stall_then_convert  # called between the read and the write
+        self.assertEqual(self.call("increment", "r"), 2)
+        self.assertEqual(self.stored_sink_rows(), [("r", 3, 3, 0, "2")])
+
     def test_expired_lease_can_write_but_not_complete(self) -> None:
         def slow_work(lease: Lease) -> str:
             self.tick = lease.deadline
