@@ -2,36 +2,26 @@
 
     python3 -m tools.servers postgres -- python3 -m examples.django_shop
 
-This stands in for a project's settings, migrations and worker command. It creates its tables in the
-PostgreSQL database that PGHOST, PGPORT, PGUSER and PGDATABASE select.
+The program migrates the PostgreSQL database that PGHOST, PGPORT, PGUSER and PGDATABASE select.
 """
 
 import os
 
 import django
-from django.conf import settings
 from django.core.management import call_command
-from django.db import connection, transaction
+from django.db import transaction
 
 import leasekit
-from leasekit import sql
 
-DATABASE = os.environ["PGDATABASE"]
+from .database import queue_url
 
-settings.configure(
-    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": DATABASE}},
-    DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
-    EMAIL_BACKEND="django.core.mail.backends.console.EmailBackend",
-    INSTALLED_APPS=["examples.django_shop"],
-)
+os.environ["DJANGO_SETTINGS_MODULE"] = f"{__package__}.settings"
 django.setup()
 
 from .models import Invoice, confirm, place_order  # noqa: E402  # needs setup
 
-db = leasekit.connect("postgresql://")  # the same database
-call_command("migrate", run_syncdb=True, verbosity=0)
-sql.create_tables(connection)
-leasekit.add(db=db)  # creates the queue
+call_command("migrate", verbosity=0)
+db = leasekit.connect(queue_url())
 
 place_order("kept@example.com")
 with transaction.atomic():

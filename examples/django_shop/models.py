@@ -1,9 +1,11 @@
 """Add a job with each order, and run it: one invoice and one email, however often it is retried."""
 
-from django.core.mail import send_mail
+from django.core.mail import EmailMessage
 from django.db import connection, models, transaction
 
 from leasekit import Held, sql
+
+from .mail import send
 
 
 class Order(models.Model):
@@ -32,4 +34,5 @@ def confirm(held: Held) -> None:
         order = Order.objects.get(pk=held.payload)
         if sql.record_once(connection, held, "invoice"):
             Invoice.objects.create(order=order)
-    held.effect("mail", lambda key: send_mail(f"Order {order.pk}", "Thanks!", None, [order.email]))
+    message = EmailMessage(f"Order {order.pk}", "Thanks!", to=[order.email])
+    held.effect("mail", lambda key: send(message))

@@ -56,7 +56,8 @@ def pages() -> Iterator[tuple[Path, str]]:
 
 def files_of_the_reader(text: str) -> list[str]:
     """Return the files that a page tells its reader to create."""
-    return re.findall(r"Save this \w+ as `(.+?)`", text)
+    files = re.findall(r"(?:Save this \w+ as|Append these lines to) `(.+?)`", text)
+    return [*files, "manage.py"] if "django-admin startproject" in text else files
 
 
 def documents() -> Iterator[tuple[str, str]]:

@@ -52,6 +52,12 @@ class PythonExamplesTest(ExampleTest):
         )
 
     @slow
+    def test_processes_of_the_library_guide_lose_no_increment(self):
+        clock, increment, *_ = code_blocks("docs/guides/library.md", "python")
+        self.assertIn("# prints: 100", increment)
+        self.check_program(clock + increment)
+
+    @slow
     def test_concepts(self):
         self.check_page("docs/concepts/leases-and-fencing.md")
 
@@ -69,7 +75,9 @@ class PythonExamplesTest(ExampleTest):
     @slow
     def test_history_and_logging_pages(self):
         self.check_page("docs/operations/history.md")
-        self.check_page("docs/operations/monitoring.md")
+        # tests/integration/drivers/test_sentry_guide.py runs the second, which needs Sentry's SDK.
+        log_events, _sentry = code_blocks("docs/operations/monitoring.md", "python")
+        self.check_program(log_events)
 
     @slow
     def test_tools_guide(self):
@@ -96,7 +104,9 @@ class PythonExamplesTest(ExampleTest):
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_services_guide(self):
         worker_program, client_program = code_blocks("docs/guides/services.md", "python")
-        worker = self.start("-c", worker_program, program=(sys.executable,))
+        (self.folder / "worker.py").write_text(worker_program, encoding="utf-8")
+        self.check_program("import worker")  # as the child of a process pool does
+        worker = self.start("worker.py", program=(sys.executable,))
         self.check_program(client_program)
         self.assertIsNone(worker.poll())
         worker.terminate()

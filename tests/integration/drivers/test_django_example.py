@@ -6,9 +6,12 @@ python3 -m unittest tests.integration.drivers.test_django_example
 import re
 import sys
 
-from leasekit import status
+from leasekit import result, status
 from tests.integration.support.backend import PostgresMixin
-from tests.support.commands import CommandTest
+from tests.integration.support.django_project import DjangoProjectMixin
+from tests.support.commands import ROOT, TIMEOUT_SECONDS, CommandTest
+
+PROJECT = sys.executable, "-B", str(ROOT / "examples/django_shop/manage.py")
 
 # The handler fails once after each of its steps.
 FAILING_SHOP = """
@@ -30,6 +33,16 @@ def work(handler, **options):
 real_work, leasekit.work = leasekit.work, work
 runpy.run_module("examples.django_shop", run_name="__main__")
 """
+# As in 0.24.0, which had no migrations.
+ORDER_WITHOUT_MIGRATIONS = """
+from django.core.management import call_command
+from django.test import override_settings
+from django_shop.models import place_order
+
+with override_settings(MIGRATION_MODULES={"django_shop": None}):
+    call_command("migrate", run_syncdb=True)
+place_order("old@example.com")
+"""
 
 
 class DjangoExampleTest(PostgresMixin, CommandTest):
@@ -49,3 +62,25 @@ class DjangoExampleTest(PostgresMixin, CommandTest):
 
     def test_retries_repeat_neither_the_invoice_nor_the_email(self):
         self.assertEqual(self.run_shop("-c", FAILING_SHOP), 3)
+
+
+class DjangoProjectTest(DjangoProjectMixin, CommandTest):
+    def setUp(self):
+        super().setUp()
+        self.environment["PGDATABASE"] = self.database
+
+    def test_project(self):
+        self.assertIn("Ran 2 tests", self.manage(PROJECT, "test", "django_shop"))
+        self.manage(PROJECT, "makemigrations", "--check", "--dry-run")
+        self.manage(PROJECT, "migrate")
+        self.check_email_outcomes(PROJECT, "django_shop", "django_shop.models")
+        self.check_url(PROJECT, "django_shop")
+
+    def test_worker_uses_tables_that_were_created_without_migrations(self):
+        self.manage(PROJECT, "shell", "-c", ORDER_WITHOUT_MIGRATIONS)
+        self.manage(PROJECT, "migrate")
+        worker = self.start("worker", program=PROJECT)
+        result("confirm/1", wait=TIMEOUT_SECONDS, db=self.url)
+        worker.terminate()
+        self.assertIn("To: old@example.com", worker.communicate(timeout=TIMEOUT_SECONDS)[0])
+        self.assertEqual(worker.returncode, 0)

@@ -48,11 +48,12 @@ from leasekit.{module} import fence, record_once, seal
                 {insert}
 """
 INSERTS = {
-    "connection": 'connection.execute("INSERT INTO payment VALUES (%s, %s)", (invoice, amount))',
-    "session": "session.add(Payment(invoice=invoice, amount=amount))",
+    "psycopg": 'connection.execute("INSERT INTO payment VALUES (%s, %s)", (invoice, amount))',
+    "SQLAlchemy": "session.add(Payment(invoice=invoice, amount=amount))",
+    "Django": "Payment.objects.create(invoice=invoice, amount=amount)",
 }
 
-# Django's settings are global, so its blocks run in a project of their own.
+# Django's settings are global, so its row runs in a project of their own.
 DJANGO_MODELS = """
 from django.db import models
 
@@ -62,19 +63,24 @@ class Payment(models.Model):
     amount = models.IntegerField()
 """
 DJANGO_TESTS = """
+from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 
 from leasekit import LeaseLost, hold
+from leasekit.sql import create_tables
 from shop.models import Payment
+
+def setUpModule():
+    create_tables(connection)
 
 class StoreTest(TransactionTestCase):
     def test_retry_stores_each_payment_once(self):
         payments = [("A-1", 100), ("A-2", 250)]
         with self.assertRaises(ConnectionError), hold("import", once=True) as held:
-            store_payments(held, payments[:1])
+            store_payments(connection, held, payments[:1])
             raise ConnectionError
         with hold("import", once=True) as held:
-            store_payments(held, payments)
+            store_payments(connection, held, payments)
         self.assertCountEqual(Payment.objects.values_list("invoice", "amount"), payments)
 
     def test_write_after_a_rejection_is_refused(self):
@@ -87,7 +93,7 @@ class StoreTest(TransactionTestCase):
 class OpenTransactionTest(TestCase):
     def test_seal_is_refused(self):
         with hold("open", once=True) as held:
-            self.assertRaisesRegex(ValueError, "seal commits", store_payments, held, [])
+            self.assertRaisesRegex(ValueError, "seal commits", store_payments, connection, held, [])
 """
 
 
@@ -108,25 +114,24 @@ def load(source, name):
     return namespace[name]
 
 
-def load_for_driver(driver):
+def source_for_driver(driver):
     page = (ROOT / PAGE).read_text(encoding="utf-8")
     argument, block = re.search(rf"(?m)^\| {driver} \| `(\w+)` \| `(.+)` \|$", page).groups()
     if block.startswith("async"):
         form = {"module": "sql.coroutines", "define": "async def", "wait": "await "}
     else:
         form = {"module": "sql", "define": "def", "wait": ""}
-    source = STORE_PAYMENTS.format(argument=argument, block=block, insert=INSERTS[argument], **form)
-    return load(source, "store_payments")
+    insert = INSERTS[driver.split()[0]]
+    return STORE_PAYMENTS.format(argument=argument, block=block, insert=insert, **form)
+
+
+def load_for_driver(driver):
+    return load(source_for_driver(driver), "store_payments")
 
 
 class CoverageTest(unittest.TestCase):
     def test_every_block_has_a_test(self):
-        tested_here = {
-            "Use another driver",
-            "Retry serialization failures",
-            "Use your own migrations",
-            "With Alembic",
-        }
+        tested_here = {"Retry serialization failures", "With Alembic"}
         # tests/project/test_transactions_guide.py runs the blocks that import sqlite3.
         remaining = {heading for heading, block in PYTHON.items() if "import sqlite3" not in block}
         self.assertEqual(remaining, tested_here)
@@ -221,13 +226,11 @@ class SQLGuideTest(CommandTest):
             with self.subTest(url):
                 self.check_import(partial(store_payments, url), reader)
 
-    def test_django_with_the_documented_migration(self):
+    def test_django(self):
         for name, source in {
             "shop/__init__.py": "",
             "shop/models.py": DJANGO_MODELS,
-            "shop/migrations/__init__.py": "",
-            "shop/migrations/0001_leases.py": PYTHON["Use your own migrations"],
-            "shop/tests.py": PYTHON["Use another driver"] + DJANGO_TESTS,
+            "shop/tests.py": source_for_driver("Django") + DJANGO_TESTS,
         }.items():
             (self.folder / name).parent.mkdir(exist_ok=True)
             (self.folder / name).write_text(source, encoding="utf-8")
@@ -238,14 +241,8 @@ class SQLGuideTest(CommandTest):
             settings = f"INSTALLED_APPS = ['shop']\nDATABASES = {{'default': {database}}}\n"
             (self.folder / "settings.py").write_text(settings, encoding="utf-8")
             self.environment["LEASES_DB"] = str(self.folder / f"{engine}-jobs.db")
-            for arguments in (
-                ["makemigrations", "shop"],
-                ["migrate"],
-                ["migrate", "shop", "zero"],
-                ["test", "--noinput"],
-            ):
-                exit_status, _, stderr = django(*arguments)
-                self.assertEqual(exit_status, 0, stderr)
+            exit_status, _, stderr = django("test", "--noinput")
+            self.assertEqual(exit_status, 0, stderr)
             self.assertIn("Ran 3 tests", stderr)
 
     def test_alembic_proposes_to_drop_only_the_applications_table(self):
