@@ -13,6 +13,7 @@ from tests.integration.support.mail import OUTCOMES, MailServer
 from tests.integration.support.postgres import server
 
 SEND_EMAILS = """
+from django.conf import settings
 from django.test import override_settings
 from leasekit import add, work
 from {app}.database import queue_url
@@ -21,7 +22,12 @@ from {handler_module} import confirm
 
 add(*{names}, payload=Order.objects.create(email="ada@example.com").pk, db=queue_url())
 backend = "django.core.mail.backends.smtp.EmailBackend"
-with override_settings(EMAIL_BACKEND=backend, EMAIL_HOST="{mail.host}", EMAIL_PORT={mail.port}):
+if hasattr(settings, "MAILERS"):  # a new project has it from Django 6.1
+    options = dict(host="{mail.host}", port={mail.port})
+    smtp = dict(MAILERS=dict(default=dict(BACKEND=backend, OPTIONS=options)))
+else:
+    smtp = dict(EMAIL_BACKEND=backend, EMAIL_HOST="{mail.host}", EMAIL_PORT={mail.port})
+with override_settings(**smtp):
     work(confirm, db=queue_url(), attempts=1)
 """
 PRINT_URL = """
