@@ -1,1 +1,1 @@
-"""A Django project with one application, whose orders are confirmed by jobs."""
+"""A Django application whose orders are confirmed by jobs."""

@@ -13,14 +13,14 @@ from django.db import transaction
 
 import leasekit
 
-from .database import queue_url
+from .project.database import queue_url
 
-os.environ["DJANGO_SETTINGS_MODULE"] = f"{__package__}.settings"
+os.environ["DJANGO_SETTINGS_MODULE"] = f"{__package__}.project.settings"
 django.setup()
 
 from .models import Invoice, confirm, place_order  # noqa: E402  # needs setup
 
-call_command("migrate", verbosity=0)
+call_command("migrate", fake_initial=True, verbosity=0)  # keeps any tables that exist
 db = leasekit.connect(queue_url())
 
 place_order("kept@example.com")

@@ -33,22 +33,32 @@ def work(handler, **options):
 real_work, leasekit.work = leasekit.work, work
 runpy.run_module("examples.django_shop", run_name="__main__")
 """
-# As in 0.24.0, which had no migrations.
-ORDER_WITHOUT_MIGRATIONS = """
-from django.core.management import call_command
-from django.test import override_settings
-from django_shop.models import place_order
+# Another project, which installs the shop as it could in 0.24.0.
+OTHER_PROJECT = """
+import django, leasekit, leasekit.sql
+from django.conf import settings
+from django.core.management import call_command, get_commands
+from django.db import connection
 
-with override_settings(MIGRATION_MODULES={"django_shop": None}):
-    call_command("migrate", run_syncdb=True)
-place_order("old@example.com")
+settings.configure(
+    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}},
+    DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
+    INSTALLED_APPS=["examples.django_shop"],
+)
+django.setup()
+call_command("migrate", "django_shop", run_syncdb=True, verbosity=0)
+print("worker" in get_commands(), *connection.introspection.table_names())
+leasekit.sql.create_tables(connection)
 """
 
 
 class DjangoExampleTest(PostgresMixin, CommandTest):
+    def setUp(self):
+        super().setUp()
+        self.environment["PGOPTIONS"] = f"-csearch_path={self.schema}"
+
     def run_shop(self, *arguments):
         """Check that only the committed order is confirmed, and return its job's attempts."""
-        self.environment["PGOPTIONS"] = f"-csearch_path={self.schema}"
         exit_status, stdout, stderr = self.leases(*arguments, program=(sys.executable, "-B"))
         self.assertEqual(exit_status, 0, stderr)
         self.assertEqual(re.findall(r"(?m)^To: (.*)", stdout), ["kept@example.com"])
@@ -63,6 +73,11 @@ class DjangoExampleTest(PostgresMixin, CommandTest):
     def test_retries_repeat_neither_the_invoice_nor_the_email(self):
         self.assertEqual(self.run_shop("-c", FAILING_SHOP), 3)
 
+    def test_other_project_gets_only_the_models_and_the_program_keeps_its_tables(self):
+        _, stdout, stderr = self.leases("-c", OTHER_PROJECT, program=(sys.executable, "-B"))
+        self.assertEqual(stdout, "False django_shop_invoice django_shop_order\n", stderr)
+        self.assertEqual(self.run_shop("-m", "examples.django_shop"), 1)
+
 
 class DjangoProjectTest(DjangoProjectMixin, CommandTest):
     def setUp(self):
@@ -73,14 +88,15 @@ class DjangoProjectTest(DjangoProjectMixin, CommandTest):
         self.assertIn("Ran 2 tests", self.manage(PROJECT, "test", "django_shop"))
         self.manage(PROJECT, "makemigrations", "--check", "--dry-run")
         self.manage(PROJECT, "migrate")
-        self.check_email_outcomes(PROJECT, "django_shop", "django_shop.models")
-        self.check_url(PROJECT, "django_shop")
+        self.check_email_outcomes(PROJECT, "django_shop.project", "django_shop.models")
+        self.check_url(PROJECT, "django_shop.project")
 
-    def test_worker_uses_tables_that_were_created_without_migrations(self):
-        self.manage(PROJECT, "shell", "-c", ORDER_WITHOUT_MIGRATIONS)
+    def test_worker_confirms_an_order_and_stops_on_sigterm(self):
         self.manage(PROJECT, "migrate")
+        order = "from django_shop.models import place_order; place_order('ada@example.com')"
+        self.manage(PROJECT, "shell", "-c", order)
         worker = self.start("worker", program=PROJECT)
         result("confirm/1", wait=TIMEOUT_SECONDS, db=self.url)
         worker.terminate()
-        self.assertIn("To: old@example.com", worker.communicate(timeout=TIMEOUT_SECONDS)[0])
+        self.assertIn("To: ada@example.com", worker.communicate(timeout=TIMEOUT_SECONDS)[0])
         self.assertEqual(worker.returncode, 0)

@@ -16,9 +16,8 @@ SEND_EMAILS = """
 from django.conf import settings
 from django.test import override_settings
 from leasekit import add, work
-from {app}.database import queue_url
-from {app}.models import Order
-from {handler_module} import confirm
+from {package}.database import queue_url
+from {handler_module} import Order, confirm
 
 add(*{names}, payload=Order.objects.create(email="ada@example.com").pk, db=queue_url())
 backend = "django.core.mail.backends.smtp.EmailBackend"
@@ -32,7 +31,7 @@ with override_settings(**smtp):
 """
 PRINT_URL = """
 from django.db import connection
-from {app}.database import queue_url
+from {package}.database import queue_url
 
 connection.settings_dict.update({settings})
 print(queue_url())
@@ -59,18 +58,18 @@ class DjangoProjectMixin(unittest.TestCase):
         self.assertEqual(exit_status, 0, stderr)
         return stdout + stderr
 
-    def check_email_outcomes(self, project, app, handler_module):
+    def check_email_outcomes(self, project, package, handler_module):
         """Assert that a job is unknown only if its email may have gone out."""
         mail = MailServer(self)
         mail.start(*(replies for replies, _ in OUTCOMES.values()))
         source = SEND_EMAILS.format(
-            app=app, handler_module=handler_module, names=[*OUTCOMES], mail=mail
+            package=package, handler_module=handler_module, names=[*OUTCOMES], mail=mail
         )
         self.manage(project, "shell", "-c", source)
         states = {job.name: job.state for job in status(*OUTCOMES, db=self.url).jobs}
         self.assertEqual(states, {name: state for name, (_, state) in OUTCOMES.items()})
 
-    def check_url(self, project, app):
+    def check_url(self, project, package):
         """Assert that libpq reads the connection's settings from the queue's URL."""
         options = {"sslmode": "require", "options": "-c search_path=shop"}
         settings = {
@@ -81,7 +80,7 @@ class DjangoProjectMixin(unittest.TestCase):
             "PORT": 6432,
             "OPTIONS": options | {"prepare_threshold": 5, "server_side_binding": True},
         }
-        source = PRINT_URL.format(app=app, settings=ascii(settings))
+        source = PRINT_URL.format(package=package, settings=ascii(settings))
         url = self.manage(project, "shell", "-v", "0", "-c", source).strip()
         expected = {"dbname": "my shop", "user": "a@b", "password": PASSWORD, "port": "6432"}
         expected |= {"host": "/run/a socket", "client_encoding": "UTF8", **options}

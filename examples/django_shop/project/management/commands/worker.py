@@ -4,8 +4,8 @@ from django.core.management.base import BaseCommand
 
 from leasekit import work
 
+from ....models import confirm
 from ...database import queue_url
-from ...models import confirm
 
 
 class Command(BaseCommand):

@@ -1,6 +1,6 @@
 """Create the queue whenever Django migrates a database, including a test's."""
 
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
 from django.db.models.signals import post_migrate
 
 from leasekit import add
@@ -14,11 +14,11 @@ def create_queue(using: str, **_: object) -> None:
         add(db=queue_url())
 
 
-class ShopConfig(AppConfig):
-    """The shop's application."""
+class ProjectConfig(AppConfig):
+    """The project is an application too, so that Django finds its command."""
 
     name = __name__.removesuffix(".apps")
 
     def ready(self) -> None:
         """Register `create_queue`."""
-        post_migrate.connect(create_queue, sender=self)
+        post_migrate.connect(create_queue, sender=apps.get_app_config("django_shop"))

@@ -6,8 +6,8 @@ from django.test import TransactionTestCase
 from leasekit import work
 from leasekit.testing import check_replay, reset
 
+from ..models import Invoice, Order, confirm
 from .database import queue_url
-from .models import Invoice, Order, confirm
 
 
 class ConfirmTest(TransactionTestCase):

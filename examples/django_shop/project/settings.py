@@ -2,10 +2,15 @@
 
 import os
 
+PROJECT = __name__.removesuffix(".settings")
+
 DEBUG = True
 SECRET_KEY = "for development only"
-INSTALLED_APPS = [__package__]
-ROOT_URLCONF = f"{__package__}.urls"
+ROOT_URLCONF = f"{PROJECT}.urls"
+
+# Other projects install the shop too, so it has no migrations, commands or hooks of its own.
+INSTALLED_APPS = [PROJECT.removesuffix(".project"), PROJECT]
+MIGRATION_MODULES = {"django_shop": f"{PROJECT}.shop_migrations"}
 
 DATABASES = {
     "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
