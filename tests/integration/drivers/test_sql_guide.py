@@ -24,7 +24,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from leasekit import Cancelled, LeaseLost, add, cancel, forget, hold
 from leasekit.sql import create_tables, fence, prune, seal
-from tests.project.documentation import blocks_by_heading
+from tests.project.documentation import blocks_by_heading, code_blocks
 from tests.support.commands import ROOT, TIMEOUT_SECONDS, CommandTest
 from tools import servers
 
@@ -53,7 +53,7 @@ INSERTS = {
     "Django": "Payment.objects.create(invoice=invoice, amount=amount)",
 }
 
-# Django's settings are global, so its row runs in a project of their own.
+# Django's settings are global, so its test runs in a project of its own.
 DJANGO_MODELS = """
 from django.db import models
 
@@ -67,11 +67,7 @@ from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 
 from leasekit import LeaseLost, hold
-from leasekit.sql import create_tables
 from shop.models import Payment
-
-def setUpModule():
-    create_tables(connection)
 
 class StoreTest(TransactionTestCase):
     def test_retry_stores_each_payment_once(self):
@@ -226,10 +222,14 @@ class SQLGuideTest(CommandTest):
             with self.subTest(url):
                 self.check_import(partial(store_payments, url), reader)
 
-    def test_django(self):
+    def test_django_with_the_documented_migration(self):
+        blocks = code_blocks("docs/guides/django.md", "python")
+        (migration,) = (block for block in blocks if "RunSQL" in block)
         for name, source in {
             "shop/__init__.py": "",
             "shop/models.py": DJANGO_MODELS,
+            "shop/migrations/__init__.py": "",
+            "shop/migrations/0001_leases.py": re.sub(r" +dependencies = .*\n", "", migration),
             "shop/tests.py": source_for_driver("Django") + DJANGO_TESTS,
         }.items():
             (self.folder / name).parent.mkdir(exist_ok=True)
@@ -241,8 +241,14 @@ class SQLGuideTest(CommandTest):
             settings = f"INSTALLED_APPS = ['shop']\nDATABASES = {{'default': {database}}}\n"
             (self.folder / "settings.py").write_text(settings, encoding="utf-8")
             self.environment["LEASES_DB"] = str(self.folder / f"{engine}-jobs.db")
-            exit_status, _, stderr = django("test", "--noinput")
-            self.assertEqual(exit_status, 0, stderr)
+            for arguments in (
+                ["makemigrations", "shop"],
+                ["migrate"],
+                ["migrate", "shop", "zero"],
+                ["test", "--noinput"],
+            ):
+                exit_status, _, stderr = django(*arguments)
+                self.assertEqual(exit_status, 0, stderr)
             self.assertIn("Ran 3 tests", stderr)
 
     def test_alembic_proposes_to_drop_only_the_applications_table(self):

@@ -15,7 +15,14 @@ from web import app
 print(TestClient(app).post("/users/42/welcome?email=ada@example.com").status_code)
 """
 # Without the worker's `__main__` guard, the import would not return.
-ONE_ATTEMPT = "import worker; worker.work(worker.send_welcome, attempts=1)"
+ONE_ATTEMPT = """
+import smtplib, worker
+from unittest import mock
+
+with mock.patch("smtplib.SMTP", wraps=smtplib.SMTP) as connect:
+    worker.work(worker.send_welcome, attempts=1)
+print(connect.call_args.args[0])  # the name that `starttls` would check
+"""
 JOB = "welcome/42"
 
 
@@ -49,10 +56,18 @@ class WebGuideTest(ExampleTest):
         (message,) = self.mail.messages
         self.assertIn(b"To: ada@example.com", message)
 
+    def test_email_whose_reply_is_lost_is_not_repeated(self):
+        self.start("worker.py", program=(sys.executable,))
+        self.mail.start({"text": None})
+        self.request()
+        self.wait_until(lambda: self.read_states() == {JOB: "unknown"}, "the job is unknown")
+        self.assertEqual(len(self.mail.messages), 1)
+
     def test_job_is_unknown_only_if_the_email_may_have_gone_out(self):
         self.mail.start(*(replies for replies, _ in OUTCOMES.values()))
         add(*OUTCOMES, payload={"to": "ada@example.com"}, db=self.db)
         add("no SMTPUTF8", payload={"to": "zoë@example.com"}, db=self.db)
-        self.leases("-c", ONE_ATTEMPT, program=(sys.executable,))
+        _, stdout, stderr = self.leases("-c", ONE_ATTEMPT, program=(sys.executable,))
+        self.assertEqual(stdout, f"{self.mail.host}\n", stderr)
         expected = {name: state for name, (_, state) in OUTCOMES.items()}
         self.assertEqual(self.read_states(), expected | {"no SMTPUTF8": "given up"})
