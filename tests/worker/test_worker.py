@@ -1,7 +1,7 @@
 """Adding, running, retrying and cancelling jobs through the Python API.
 
 `tests.integration.postgres.test_queue` runs these classes again on PostgreSQL. It skips the tests
-whose own source mentions `self.db`.
+that are marked with `sqlite_only`.
 """
 
 import os
