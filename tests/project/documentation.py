@@ -80,9 +80,13 @@ class ExampleTest(CommandTest):
         self.assertEqual(self.leases("program.py", program=(sys.executable,)), (0, expected, ""))
 
     def check_session(self, session):
-        """Assert that a session prints what it shows, where `...` matches any text."""
-        actual, documented = self.run_session(f"$ set -m\n{session}")  # job control, for `fg`
-        if not doctest.OutputChecker().check_output(documented, actual, doctest.ELLIPSIS):
+        """Assert that a session prints what it shows."""
+        self.check_output(*self.run_session(f"$ set -m\n{session}"))  # job control, for `fg`
+
+    def check_output(self, actual, documented):
+        """Assert that an output is the documented one, where `...` matches any text."""
+        flags = doctest.ELLIPSIS | doctest.DONT_ACCEPT_BLANKLINE | doctest.DONT_ACCEPT_TRUE_FOR_1
+        if not doctest.OutputChecker().check_output(documented, actual, flags):
             self.assertEqual(actual, documented)
 
     def follow_page(self, page):

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import ast
 import doctest
+import io
 import json
 import re
 import shlex
 import tempfile
 import unittest
 from collections.abc import Iterator
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
 from unittest import mock
 
 import leases
 import run_experiment
 from experiment.report import markdown
+from leasekit.__main__ import SUBCOMMANDS, main
 from tests.support.core import PROJECT_ROOT
 from tests.support.releases import RELEASES
 from tests.support.slow import slow
@@ -44,6 +47,7 @@ PAGE_PATTERNS = (
     "docs/*/*.md",
 )
 COMMAND = re.compile(r"(?:^ *|`|: )(?:[A-Z_]+=\S+ )*(python3 [^`\n]+)", re.MULTILINE)
+LONG_OPTION = re.compile(r"--[a-z][\w-]*")
 OTHER_MODULES = ("build", "unittest", "venv", "git_branch")  # the last is the reader's copy
 
 
@@ -106,6 +110,31 @@ def options(path: Path) -> set[str]:
     return {*re.findall(r'"(--\w[\w-]*)"', "".join(sources))}
 
 
+def subcommand_options(subcommand: str) -> set[str]:
+    """Return the long options that a subcommand's help lists."""
+    with redirect_stdout(io.StringIO()) as output, suppress(SystemExit):
+        main([subcommand, "--help"])
+    return {*re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", output.getvalue())}
+
+
+def subcommand_calls(text: str) -> Iterator[tuple[str, set[str]]]:
+    """Yield each subcommand in a page's code, with the long options that it is given there."""
+    blocks = re.findall(r"(?s)```(?:bash|console|ini|sh|text)\n(.*?)```", text)
+    lines = "".join(blocks).replace("\\\n", " ").splitlines()
+    name = "|".join(SUBCOMMANDS)
+    # A span can omit the program, as in `resolve --again`.
+    spans = [re.sub(rf"^(?=({name}) )", "leases ", span) for span in code_spans(text)]
+    for code in *spans, *lines:
+        for command in re.split(r" -- |\$\(.*?\)|[;&`#]| \| (?!-)", code):
+            if call := re.search(rf"\b(?:leases|leasekit) ({name})\b(.*)", command):
+                yield call[1], {*LONG_OPTION.findall(call[2])}
+
+
+def code_spans(text: str) -> list[str]:
+    """Return a page's code outside its fenced blocks."""
+    return re.findall(r"`(.*?)`", re.sub(r"(?s)```.*?```", "", text))
+
+
 def anchors(text: str) -> set[str]:
     """Return the anchors that GitHub generates for a page's headings."""
     headings = re.findall(r"(?m)^#+ (.+)$", text)
@@ -144,10 +173,20 @@ class DocumentedCommandsTest(unittest.TestCase):
         git_options = {"--force-with-lease"}
         known = etcd_options.union(ci_options, uwsgi_options, git_options, *map(options, programs))
         for path, text in pages():
-            quoted = re.findall(r"`(.*?)`", re.sub(r"(?s)```.*?```", "", text))
-            named = set(re.findall(r"(--[a-z][\w-]*)", " ".join(quoted)))
+            named = set(LONG_OPTION.findall(" ".join(code_spans(text))))
             with self.subTest(path.relative_to(PROJECT_ROOT)):
                 self.assertLessEqual(named, known)
+
+    @slow
+    def test_documented_options_belong_to_their_subcommands(self) -> None:
+        known = {subcommand: subcommand_options(subcommand) for subcommand in SUBCOMMANDS}
+        seen = set()
+        for path, text in pages():
+            for subcommand, named in subcommand_calls(text):
+                with self.subTest(path.relative_to(PROJECT_ROOT), subcommand=subcommand):
+                    self.assertEqual(named - known[subcommand], set())
+                seen |= {(subcommand, option) for option in named}
+        self.assertIn(("run", "--output"), seen)
 
     def test_library_doctest_passes(self) -> None:
         (session,) = (test for test in doctest.DocTestFinder().find(leases) if test.examples)

@@ -91,13 +91,12 @@ class EffectsGuideTest(ExampleTest):
     @slow
     @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
     def test_status_prints_the_documented_explanation(self):
-        # test_manual.py checks the `console` blocks, which cannot show a random key.
+        # test_manual.py checks the `console` blocks, but this excerpt shows a random key.
         _, make_unknown, _ = code_blocks(PAGE, "console")
         self.run_session(make_unknown)
         documented, _ = code_blocks(PAGE, "text")
         printed = KEY.sub("", self.shell(f"leases status {JOB}"))
-        for part in KEY.sub("", documented).split("...\n"):
-            self.assertIn(part, printed)
+        self.check_output(printed, f"...{KEY.sub('', documented)}...")
 
     @slow
     def test_status_prints_the_documented_commands_after_an_outage(self):
@@ -106,5 +105,4 @@ class EffectsGuideTest(ExampleTest):
         work(lambda held: held.effect("mail", send), attempts=1, db=self.db)
         _, documented = code_blocks(PAGE, "text")
         printed = KEYS_DIGEST.sub("", self.run_in_process("status")[1])
-        for part in KEYS_DIGEST.sub("", documented).split("...\n"):
-            self.assertIn(part, printed)
+        self.check_output(printed, f"...{KEYS_DIGEST.sub('', documented)}...")

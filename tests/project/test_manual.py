@@ -130,7 +130,7 @@ class ShellExamplesTest(ExampleTest):
                 with self.subTest(page.name, session=session):
                     if "--end" in session and not shutil.which("git"):
                         self.skipTest("merging requires git")
-                    self.assertEqual(*self.run_session(session))
+                    self.check_session(session)
 
     def test_readme_command_publishes_its_output(self):
         del self.environment["LEASES_DB"]
