@@ -46,8 +46,15 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes postgresql pgbouncer
       - run: .ci/run
 
-  newest:
+  weekly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { stage: newest, python: "3.14" } # a framework can drop an older Python
+          - { stage: slow_postgres, python: "3.11" }
+          - { stage: chaos, python: "3.11" }
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -56,6 +63,6 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14" # a framework can drop an older Python
+          python-version: ${{ matrix.python }}
       - run: sudo apt-get update && sudo apt-get install --yes postgresql pgbouncer
-      - run: .ci/run newest
+      - run: .ci/run ${{ matrix.stage }}

@@ -1,0 +1,83 @@
+"""Read the site in $SITE as a visitor does. A request to another host or a dead link fails."""
+
+import os
+import re
+import threading
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import PurePosixPath
+
+from playwright.sync_api import expect
+
+from tests.browser.base import PHONE, ROOT, TIMEOUT_MS, BrowserTestCase, play
+
+expect.set_options(timeout=TIMEOUT_MS)
+
+
+class QuietHandler(SimpleHTTPRequestHandler):
+    def log_message(self, *arguments):
+        pass
+
+
+class SiteTest(BrowserTestCase):
+    def setUp(self):
+        # GitHub Pages serves a project below a path, where a link that starts with / is dead.
+        parent, name = os.path.split(os.path.abspath(os.environ["SITE"]))
+        server = ThreadingHTTPServer(("127.0.0.1", 0), partial(QuietHandler, directory=parent))
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        self.home = f"http://127.0.0.1:{server.server_port}/{name}/"
+        self.page = self.browser.new_page(base_url=self.home)
+        self.addCleanup(self.page.close)
+        self.problems = problems = []
+        self.addCleanup(self.assertEqual, problems, [])
+        self.page.route(lambda url: not url.startswith(self.home), self.refuse)
+        self.page.on("response", lambda reply: reply.status < 400 or problems.append(reply.url))
+        self.page.on("pageerror", lambda error: problems.append(str(error)))
+        self.page.goto("")
+
+    def refuse(self, route):
+        self.problems.append(route.request.url)
+        route.abort()
+
+    def follow(self, text):
+        self.page.get_by_role("link", name=text).first.click()
+
+    def test_search_finds_an_exception(self):
+        self.page.get_by_role("textbox", name="Search").fill("NotPerformed")
+        self.page.keyboard.press("Enter")
+        self.page.locator(".search a").first.click()
+        expect(self.page.locator(":target > h3")).to_contain_text("NotPerformed")
+
+    def test_sidebar_has_the_order_of_the_index(self):
+        """The index can mention a page before it lists it."""
+        index = (ROOT / "docs/README.md").read_text("utf-8")
+        pages = [
+            str(PurePosixPath("docs", link).with_suffix(".html")).removeprefix("docs/../")
+            for link in re.findall(r"\]\(([^)#]+\.md)\)", index)
+        ]
+        listed = [*dict.fromkeys(reversed(pages))][::-1]
+        sidebar = [link.get_attribute("href") for link in self.page.locator(".toctree-l1 a").all()]
+        self.assertEqual([page for page in sidebar if page in listed], listed)
+
+    def test_state_diagram_is_drawn(self):
+        self.follow("Job states and outcomes")
+        expect(self.page.locator(".diagram svg").get_by_text("backoff elapsed")).to_be_visible()
+
+    def test_demo_opens_as_a_page(self):
+        self.follow("interactive demo")
+        play(self.page, "AttBA")
+        expect(self.page.locator("#status")).to_contain_text("Goal reached")
+
+    def test_source_file_opens_as_text(self):
+        self.follow("Audit the code")
+        self.follow("leasekit/lease/rules.py")
+        source = (ROOT / "leasekit/lease/rules.py").read_text("utf-8")
+        expect(self.page.locator("article pre")).to_have_text(source)
+
+    def test_wide_table_and_diagram_do_not_widen_a_phone_page(self):
+        self.page.set_viewport_size(PHONE)
+        self.page.goto("docs/reference/job-states.html")
+        width = self.page.evaluate("document.documentElement.scrollWidth")
+        self.assertEqual(width, PHONE["width"])

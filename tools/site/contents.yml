@@ -1,0 +1,82 @@
+# The sidebar, in the order of docs/README.md. A page that is missing here fails the build.
+root: README
+subtrees:
+  - caption: Start
+    entries:
+      - file: docs/README
+      - file: docs/tutorial
+      - file: examples/README
+  - caption: Guides
+    entries:
+      - file: docs/guides/library
+      - file: docs/guides/hold
+      - file: docs/guides/commands
+      - file: docs/guides/output-files
+      - file: docs/guides/shared-edits
+      - file: docs/guides/remote-files
+      - file: docs/guides/transactions
+      - file: docs/guides/effects
+      - file: docs/guides/replay
+      - file: docs/guides/queue
+  - caption: Applications
+    entries:
+      - file: docs/guides/applications
+      - file: docs/guides/django
+      - file: docs/guides/testing-handlers
+  - caption: Agents
+    entries:
+      - file: docs/guides/agents
+      - file: docs/guides/agent-approvals
+      - file: docs/guides/agent-providers
+      - file: docs/guides/langgraph
+      - file: docs/guides/tools
+  - caption: Operations
+    entries:
+      - file: docs/operations/troubleshooting
+      - file: docs/guides/services
+      - file: docs/operations/sqlite
+      - file: docs/guides/postgresql
+      - file: docs/guides/etcd
+      - file: docs/operations/history
+      - file: docs/operations/monitoring
+      - file: docs/operations/backup-and-restore
+      - file: docs/operations/upgrade
+      - file: docs/operations/older-upgrades
+      - file: docs/operations/platforms
+  - caption: Concepts
+    entries:
+      - file: docs/concepts/contract
+      - file: docs/concepts/leases-and-fencing
+      - file: docs/concepts/delivery-semantics
+  - caption: Reference
+    entries:
+      - file: docs/reference/api
+      - file: docs/reference/leases
+      - file: docs/reference/leasekit
+      - file: docs/reference/coroutines
+      - file: docs/reference/sql
+      - file: docs/reference/agents
+      - file: docs/reference/langgraph
+      - file: docs/reference/testing
+      - file: docs/reference/stores
+      - file: docs/reference/cli
+      - file: docs/reference/job-states
+      - file: docs/reference/events
+      - file: docs/reference/input
+      - file: docs/reference/schemas
+      - file: docs/reference/limits
+  - caption: For other readers
+    entries:
+      - file: docs/contributing/audit
+      - file: docs/reference/experiment
+      - file: docs/concepts/model-checker
+      - file: benchmarks/README
+      - file: experiment/survey/README
+      - file: experiment/survey/details
+      - file: docs/guides/custom-stores
+      - file: docs/contributing/architecture
+      - file: docs/contributing/testing
+      - file: experiment/README
+      - file: experiment/web/README
+      - file: tests/crash/README
+      - file: tools/README
