@@ -47,7 +47,7 @@ class SiteTest(BrowserTestCase):
     def test_search_finds_an_exception(self):
         self.page.get_by_role("textbox", name="Search").fill("NotPerformed")
         self.page.keyboard.press("Enter")
-        self.page.locator(".search a").first.click()
+        self.page.locator(".search").get_by_role("link", name="NotPerformed").first.click()
         expect(self.page.locator(":target > h3")).to_contain_text("NotPerformed")
 
     def test_sidebar_has_the_order_of_the_index(self):
