@@ -48,7 +48,7 @@ class SiteTest(BrowserTestCase):
         self.page.get_by_role("textbox", name="Search").fill("NotPerformed")
         self.page.keyboard.press("Enter")
         self.page.locator(".search").get_by_role("link", name="NotPerformed").first.click()
-        expect(self.page.locator(":target > h3")).to_contain_text("NotPerformed")
+        expect(self.page.get_by_role("heading", name="NotPerformed")).to_be_in_viewport()
 
     def test_sidebar_has_the_order_of_the_index(self):
         """The index can mention a page before it lists it."""
