@@ -41,14 +41,22 @@ class SiteTest(BrowserTestCase):
         self.problems.append(route.request.url)
         route.abort()
 
+    def search(self, query):
+        self.page.get_by_role("textbox", name="Search").fill(query)
+        self.page.keyboard.press("Enter")
+        return self.page.locator(".search a")
+
     def follow(self, text):
         self.page.get_by_role("link", name=text).first.click()
 
     def test_search_finds_an_exception(self):
-        self.page.get_by_role("textbox", name="Search").fill("NotPerformed")
-        self.page.keyboard.press("Enter")
-        self.page.locator(".search").get_by_role("link", name="NotPerformed").first.click()
+        self.search("NotPerformed").first.click()
         expect(self.page.get_by_role("heading", name="NotPerformed")).to_be_in_viewport()
+
+    def test_search_for_an_error_message_lists_its_remedies_first(self):
+        results = self.search("database is locked")
+        expect(results.nth(0)).to_contain_text("The database is locked")
+        expect(results.nth(1)).to_have_text("Troubleshooting")
 
     def test_sidebar_has_the_order_of_the_index(self):
         """The index can mention a page before it lists it."""

@@ -27,6 +27,7 @@ copybutton_exclude = ".gp, .go"  # the prompts and the output of a session
 html_theme = "furo"
 html_static_path = ["static"]
 html_css_files = ["site.css"]
+html_search_scorer = "tools/site/scorer.js"
 html_extra_path = [f"../../{DEMO}"]
 html_copy_source = html_show_copyright = html_use_index = False
 
