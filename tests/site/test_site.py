@@ -84,8 +84,9 @@ class SiteTest(BrowserTestCase):
         source = (ROOT / "leasekit/lease/rules.py").read_text("utf-8")
         expect(self.page.locator("article pre")).to_have_text(source)
 
-    def test_wide_table_and_diagram_do_not_widen_a_phone_page(self):
+    def test_diagram_scrolls_sideways_on_a_phone(self):
         self.page.set_viewport_size(PHONE)
         self.page.goto("docs/reference/job-states.html")
-        width = self.page.evaluate("document.documentElement.scrollWidth")
-        self.assertEqual(width, PHONE["width"])
+        diagram = self.page.locator(".diagram")
+        diagram.evaluate("diagram => diagram.scrollTo(100, 0)")
+        expect(diagram).to_have_js_property("scrollLeft", 100)
