@@ -6,6 +6,7 @@ import ast
 import doctest
 import io
 import json
+import os
 import re
 import shlex
 import tempfile
@@ -178,6 +179,7 @@ class DocumentedCommandsTest(unittest.TestCase):
                 self.assertLessEqual(named, known)
 
     @slow
+    @unittest.skipUnless(os.name == "posix", "`leases run` and `leases work` require POSIX")
     def test_documented_options_belong_to_their_subcommands(self) -> None:
         known = {subcommand: subcommand_options(subcommand) for subcommand in SUBCOMMANDS}
         seen = set()
