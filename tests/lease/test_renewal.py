@@ -245,7 +245,7 @@ class RenewalFailureTest(RenewalTestCase):
             with self.renewing("job", ttl_ms=500) as (client,):
                 self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
                 # The wall clock and the monotonic clock can differ by a tick.
-                self.assertGreater(clock() - self.deadlines()["job"], 500 - 20)
+                self.assertGreater(clock() - client.lease.deadline, 500 - 20)
         self.assertIs(client.cancellation.reason, LOCKED)
 
     def test_outage_after_a_long_pause_still_gets_a_full_ttl(self):
@@ -261,7 +261,8 @@ class RenewalFailureTest(RenewalTestCase):
         with mock.patch.object(LeaseTable, "renew", side_effect=error):
             with self.renewing("job") as (client,):
                 self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
-                self.assertGreaterEqual(clock(), self.deadlines()["job"])
+                # The stored deadline is later, by the time that the claim's transaction took.
+                self.assertGreaterEqual(clock(), client.lease.deadline)
 
     def test_released_lease_is_not_claimed_again_by_a_renewal_in_progress(self):
         started, released = threading.Event(), threading.Event()
