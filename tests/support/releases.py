@@ -23,6 +23,7 @@ RELEASES = {
     "0.22.0": "1dfcb2c1",
     "0.23.0": "14dab5e5",
     "0.24.0": "ba4710aa",
+    "0.25.0": "3e18976d",
 }
 LATEST_RELEASE = list(RELEASES)[-1]
 # These versions were not released, but their formats of the queue must still migrate.
