@@ -70,8 +70,17 @@ class CleanupTest(ScriptTestCase):
         ignore_sigterm = 'trap "" TERM; echo > begun; while :; do sleep 0.02; done'
         process = self.start_script(ignore_sigterm, "--limit", "0.5", program=SHORT_GRACE)
         self.assertEqual(process.wait(TIMEOUT_SECONDS), 124)
-        process = self.start_script(f"({ignore_sigterm}) & {UNTIL_BEGUN}", program=SHORT_GRACE)
-        self.assertEqual(process.wait(TIMEOUT_SECONDS), 0)
+        self.assertEqual(process.stderr.read().count("SIGKILL"), 1)
+        script = f"({ignore_sigterm}) & {UNTIL_BEGUN}"
+        process = self.start_script(script, "--quiet", program=SHORT_GRACE)
+        self.assertEqual((process.wait(TIMEOUT_SECONDS), process.stderr.read()), (0, ""))
+
+    def test_killing_the_service_of_a_start_script_is_reported(self) -> None:
+        service = '(trap "" TERM; echo > begun; exec sleep 100); :'
+        process = self.start_script(service, program=SHORT_GRACE)
+        process.terminate()
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 143)
+        self.assertRegex(process.stderr.read(), r"\Aleases: warning: .*SIGKILL.*'a'.*\n\Z")
 
     def test_stopped_command_is_resumed_to_handle_sigterm(self) -> None:
         command = "trap 'echo heard; exit' TERM; echo > begun; kill -STOP $$"

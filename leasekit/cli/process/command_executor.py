@@ -19,6 +19,7 @@ from leasekit.cli.process.child import InvalidArguments, Supervision
 from leasekit.cli.process.execution import CommandOptions, supervise_command
 from leasekit.cli.process.job_files import JobFiles
 from leasekit.cli.process.signals import Signals
+from leasekit.cli.process.timeout_groups import sharing_one_scan
 from leasekit.holds.held import Held
 from leasekit.jobs.names import NAME_PLACEHOLDER
 from leasekit.jobs.outcomes import Verdict, VerdictKind
@@ -87,8 +88,9 @@ class CommandExecutor(Executor):
     def _supervise(self) -> None:
         signum = self._signals.poll()
         self._check_grace()
-        for attempt in list(self._running):
-            self._resume(attempt, signum)
+        with sharing_one_scan():
+            for attempt in list(self._running):
+                self._resume(attempt, signum)
 
     def _check_grace(self) -> None:
         """End the grace period at its deadline, or for Ctrl-C or another shutdown signal."""

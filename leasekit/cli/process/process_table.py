@@ -1,0 +1,86 @@
+"""Look up other processes in /proc. A system without it appears to have none."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+ZOMBIE: Final = "Z"
+# Indexes into the fields of /proc/PID/stat that follow the command name; see proc(5).
+STAT_STATE: Final = 0
+STAT_PARENT: Final = 1
+STAT_GROUP: Final = 2
+STAT_SESSION: Final = 3
+STAT_START_TIME: Final = 19
+
+
+class ProcessId(NamedTuple):
+    """Identifies one process, even after it has ended."""
+
+    pid: int
+    start_time: str  # distinguishes a later process that reuses the PID
+
+
+class ProcessInfo(NamedTuple):
+    """What /proc showed of a process at one moment."""
+
+    name: str
+    state: str
+    parent: int
+    group: int
+    session: int
+
+
+ProcessTable = dict[ProcessId, ProcessInfo]
+
+
+def list_processes() -> ProcessTable:
+    """Return all processes."""
+    names = os.listdir("/proc") if os.path.isdir("/proc") else ()
+    return read_processes(*map(int, filter(str.isdigit, names)))
+
+
+def read_processes(*pids: int) -> ProcessTable:
+    """Return the processes that have these PIDs now."""
+    processes = {}
+    for pid in pids:
+        with suppress(OSError), open(f"/proc/{pid}/stat", encoding="latin-1") as file:
+            pid_and_name, _, rest = file.read().rpartition(")")
+            fields = rest.split()
+            processes[ProcessId(pid, fields[STAT_START_TIME])] = ProcessInfo(
+                name=pid_and_name.partition("(")[2],
+                state=fields[STAT_STATE],
+                parent=int(fields[STAT_PARENT]),
+                group=int(fields[STAT_GROUP]),
+                session=int(fields[STAT_SESSION]),
+            )
+    return processes
+
+
+def process_tree(pid: int) -> set[ProcessId]:
+    """Return a process and all its descendants."""
+    processes = list_processes()
+    pids = {pid}
+    while True:
+        children = {process.pid for process, info in processes.items() if info.parent in pids}
+        if children <= pids:
+            return {process for process in processes if process.pid in pids}
+        pids |= children
+
+
+def group_is_running(group: int) -> bool:
+    """Return whether a process group has any member that is not a zombie."""
+    try:
+        os.killpg(group, 0)
+    except ProcessLookupError:
+        return False
+    except PermissionError:
+        return True
+    # A container's init process may never reap orphans, so zombies do not count.
+    states = {process.state for process in list_processes().values() if process.group == group}
+    is_running = states != {ZOMBIE}  # also true without /proc, where the states are unknown
+    with suppress(ChildProcessError):  # as PID 1, this process must reap the orphans itself
+        while os.waitpid(-group, os.WNOHANG)[0]:
+            pass
+    return is_running
