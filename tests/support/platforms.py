@@ -60,6 +60,7 @@ POSIX_ONLY = {
         files.test_edit_leases
         files.test_unpublished_copies
         cli.test_edit_command
+        cli.test_edit_durability
         cli.test_edit_merge
         files.test_swap.SystemCallTest
     """,
