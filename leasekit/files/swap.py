@@ -18,6 +18,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
 
+from leasekit.mounts import mount_type
+
 EMPTY_DIGEST: Final = sha256().digest()
 # `file_digest` returns these two in place of a digest.
 OPEN_FOR_WRITING: Final = b"open for writing"
@@ -39,8 +41,7 @@ SYS_RENAMEAT2: Final = {
     ("ppc64le", 64): 357,
     ("s390x", 64): 347,
 }
-MOUNTINFO: Final = Path("/proc/self/mountinfo")
-NETWORK_FILE_SYSTEMS: Final = b"nfs", b"nfs4", b"cifs", b"smb3"
+NETWORK_FILE_SYSTEMS: Final = "nfs", "nfs4", "cifs", "smb3"
 
 
 def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
@@ -140,11 +141,4 @@ def has_writer(file: IO[bytes]) -> bool:
 
 def _is_remote(file: IO[bytes]) -> bool:
     """Return whether Linux lists the file's device as an NFS or SMB mount."""
-    device = os.fstat(file.fileno()).st_dev
-    with suppress(OSError):
-        for line in MOUNTINFO.read_bytes().split(b"\n"):
-            # ID PARENT_ID MAJOR:MINOR ... - TYPE ...
-            mount, _, file_system = line.partition(b" - ")
-            if mount.split()[2:3] == [b"%d:%d" % (os.major(device), os.minor(device))]:
-                return file_system.split()[0] in NETWORK_FILE_SYSTEMS
-    return False
+    return mount_type(os.fstat(file.fileno()).st_dev) in NETWORK_FILE_SYSTEMS

@@ -17,7 +17,7 @@ from tests.cli.support import NO_DAMAGE
 from tests.support.commands import CommandTest
 from tests.support.slow import slow
 
-FUSE, NFS, EXT4 = 0x65735546, 0x6969, 0xEF53
+FUSE, NFS, LUSTRE, EXT4 = 0x65735546, 0x6969, 0x0BD00BD0, 0xEF53
 RISK = "is on FUSE.*if another machine or mount also opens it.*named volume"
 
 
@@ -63,6 +63,18 @@ class SharedMountTest(CommandTest):
         self.db.symlink_to(shared / "jobs.db")
         self.statfs.side_effect = lambda path: NFS if path == str(shared) else EXT4
         self.assertIn("is on NFS", self.run_in_process("add", "job")[2])
+
+    def test_cluster_file_system_gets_the_warning(self):
+        self.statfs.return_value = LUSTRE
+        self.assertIn("is on Lustre", self.run_in_process("add", "job")[2])
+
+    def test_9p_is_recognized_although_statfs_reports_the_servers_type(self):
+        self.statfs.side_effect = file_system_type
+        device = self.folder.stat().st_dev
+        mounts = self.folder / "mountinfo"
+        mounts.write_text(f"2 1 {os.major(device)}:{os.minor(device)} / /mnt rw - 9p host rw\n")
+        with mock.patch("leasekit.mounts.MOUNTINFO", mounts):
+            self.assertIn("is on 9p", self.run_in_process("add", "job")[2])
 
     def test_missing_or_forbidden_ctypes_is_ignored(self):
         self.statfs.side_effect = file_system_type

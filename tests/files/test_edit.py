@@ -295,7 +295,7 @@ class LinuxVariantTest(EditTestCase):
                 )
             self.file.write_text("old")
             with (
-                mock.patch.object(swap, "MOUNTINFO", mounts),
+                mock.patch("leasekit.mounts.MOUNTINFO", mounts),
                 mock.patch("fcntl.fcntl", refuse_file_lease),
                 suppress(Changed),
                 edit(self.file) as held,
