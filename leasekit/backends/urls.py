@@ -17,6 +17,8 @@ from leases import PASSWORD_PATTERN, expand_home, is_connection_string
 DB_VARIABLE: Final = "LEASES_DB"
 POSTGRES_URL: Final = r"postgres(ql)?(:|\+\w+://)"
 SQLITE_URL: Final = r"sqlite(\+pysqlite|\+aiosqlite)?://"
+MEMORY_URI: Final = r"file:(:memory:(\?|$)|.*[?&](mode=memory|vfs=memdb)(&|$))"
+IN_MEMORY: Final = "must name a file: workers cannot share an in-memory database"
 # These configure SQLAlchemy's own connections, and do not affect which file is opened.
 IGNORED_SQLITE_OPTIONS: Final = frozenset(
     ("cached_statements", "check_same_thread", "detect_types", "isolation_level", "timeout")
@@ -60,7 +62,7 @@ def locate(db: DatabaseArgument = None) -> Backend:
         # The variable must mean the same file in every working directory.
         path = os.path.expanduser(address) if source == DB_VARIABLE else expand_home(address)
     if path == ":memory:":
-        raise ValueError(f"{source} must name a file: workers cannot share an in-memory database")
+        raise ValueError(f"{source} {IN_MEMORY}")
     if source == DB_VARIABLE and not os.path.isabs(path):
         examples = "/data/jobs.db, ~/jobs.db or sqlite:////data/jobs.db"
         raise ValueError(f"{DB_VARIABLE} must be an absolute path, such as {examples}")
@@ -83,6 +85,8 @@ def check_command_line(db: str) -> None:
 def _check_path(source: str, path: str) -> None:
     """Raise ValueError if a path is really a URL or connection string."""
     if "://" in path or is_connection_string(path):
+        if re.match(MEMORY_URI, path):
+            raise ValueError(f"{source} {IN_MEMORY}")
         message = (
             f"{source} looks like an unsupported URL or connection string: use "
             "postgresql://USER@HOST:5432/DATABASE, sqlite:///PATH or a file path"
@@ -102,6 +106,8 @@ def _sqlite_path(source: str, url: str) -> str:
         forms = "sqlite:///relative.db or sqlite:////absolute/path.db"
         raise ValueError(f"{source}: a SQLite URL has no host; use {forms}")
     if parse_qs(query).keys() - IGNORED_SQLITE_OPTIONS:
+        if re.match(MEMORY_URI, f"{encoded}?{query}"):
+            raise ValueError(f"{source} {IN_MEMORY}")
         raise ValueError(f"{source}: unsupported option in the SQLite URL; use sqlite:///PATH")
     path = unquote(encoded)
     _check_path(source, path)

@@ -148,6 +148,11 @@ class SqliteUrlTest(LocationTestCase):
         for url, message in (
             ("sqlite://", "must name a file"),
             ("sqlite:///:memory:", "must name a file"),
+            ("file:memorydb_default?mode=memory&cache=shared", "must name a file"),
+            ("file::memory:", "must name a file"),
+            ("file:/jobs?vfs=memdb", "must name a file"),
+            ("sqlite:///file:jobs?mode=memory&uri=true", "must name a file"),
+            ("file:memory.db?mode=rw", "unsupported URL"),
             ("sqlite://data/jobs.db", "no host"),
             (f"sqlite://me:{SECRET}@/jobs.db", "no host"),
             ("sqlite:///jobs.db?mode=ro&uri=true", "unsupported option"),
