@@ -53,6 +53,19 @@ class WaitingTest(ContractTest):
         self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS), "`lost` was not set")
         self.assertIs(beat.held(), False)
 
+    def test_interrupt_while_the_thread_starts_leaves_no_thread(self) -> None:
+        def start_and_interrupt(thread, start=threading.Thread.start):
+            start(thread)
+            threads.append(thread)
+            raise KeyboardInterrupt
+
+        threads = []
+        for start in start_and_interrupt, mock.Mock(side_effect=KeyboardInterrupt):
+            with mock.patch.object(threading.Thread, "start", start):
+                with self.assertRaises(KeyboardInterrupt), self.make_heartbeat():
+                    self.fail("the block ran")
+        self.assertEqual([thread.is_alive() for thread in threads], [False])
+
     def test_next_renewal_is_scheduled_from_the_start_of_the_previous_one(self) -> None:
         def take_two_ticks():
             self.clock.now = self.renewals[-1] + 2
