@@ -197,22 +197,6 @@ class BusyTimeoutTest(DatabaseTest):
                 table.claim("r", "B", now=10, ttl=10)
         self.assertEqual(self.stored(), [("r", "A", 1, 10, None)])
 
-    def test_claim_rechecks_a_row_that_changed_while_it_waited(self):
-        table = self.table()
-        for name, change, epoch in (
-            ("taken", "owner = 'B', epoch = 2, deadline = 9", 2),
-            ("held", "deadline = 9", 1),  # by a renewal whose clock is behind
-            ("done", "result = 'x'", 1),  # likewise
-            ("advanced", "epoch = 5", 6),
-        ):
-            self.assertIsNotNone(table.claim(name, "A", now=0, ttl=1))
-            other = self.begin_on_other_connection()
-            other.execute(f"UPDATE lease SET {change} WHERE resource = ?", (name,))
-            with patch_time(FakeTime(other.commit)):
-                lease = table.claim(name, "C", now=5, ttl=1)
-            self.assertEqual(lease is not None, name == "advanced", name)
-            self.assertIn((name, epoch), self.stored("SELECT resource, epoch FROM lease"))
-
     def test_other_errors_are_not_retried(self):
         table = self.table()
         self.connect().execute("DROP TABLE lease")

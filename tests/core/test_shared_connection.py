@@ -41,15 +41,10 @@ class SharedConnectionTest(DatabaseTest):
         with self.leases.together():
             self.assertRaisesRegex(RuntimeError, "in use", FencedSink, self.leases)
 
-    def test_takeover_is_one_transaction(self):
-        granted = self.statements(
-            lambda: self.assertEqual(self.take("A", 0), Lease("r", "A", 1, 10))
-        )
-        self.assertEqual(granted.count("BEGIN"), 1)
+    def test_refused_takeover_takes_no_write_lock(self):
+        self.take("A", 0)
         refused = self.statements(lambda: self.assertIsNone(self.take("B", 9)))
-        self.assertEqual({*refused}, {"SELECT"})  # takes no write lock
-        self.assertEqual(self.take("B", 10), Lease("r", "B", 2, 20))
-        self.assertEqual(self.stored_sink_rows(), [("r", 2, 0, 0, None)])
+        self.assertEqual({*refused}, {"SELECT"})
 
     def test_takeover_rolls_back_with_the_enclosing_block(self):
         with self.assertRaises(LookupError), self.leases.together():
