@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
 TIMEOUT_SECONDS = 30.0  # for retries, progress and process exit
-NEVER = sys.maxsize  # a time that is later than any other
+NEVER = 2**63 - 1  # a time that is later than any other
 
 
 @dataclass(frozen=True)

@@ -219,8 +219,11 @@ class HandoverTest(MultiprocessTestCase):
                 outcomes.append(self.run_script(PLAIN_WRITER_SCRIPT))
 
         with before_each_statement(compete):
-            self.assertEqual(leasekit.add("job", db=self.path), 1)
-        self.assertEqual(outcomes, ["locked"])
+            self.assertEqual(leasekit.add("first", "second", db=self.path), 2)
+            # One job is a single statement, during which only another thread can copy the files.
+            with multithreaded():
+                self.assertEqual(leasekit.add("third", db=self.path), 1)
+        self.assertEqual(outcomes, ["locked"] * 3)
 
 
 @requires_linux
