@@ -15,6 +15,7 @@ from pathlib import Path
 
 from tests.stress.config import (
     HEALTHY_ROLES,
+    IDLE_ROLES,
     PROJECT_ROOT,
     ROLE_SETS,
     SERVICE_ROLES,
@@ -86,7 +87,7 @@ def parse_arguments():
     workload.add_argument(
         "--roles",
         nargs="+",
-        choices=sorted({role for roles in ROLE_SETS for role in roles}),
+        choices=sorted({role for roles in (*ROLE_SETS, IDLE_ROLES) for role in roles}),
         metavar="ROLE",
         help="run one worker per ROLE instead of the full mix (%(choices)s)",
     )
@@ -104,6 +105,8 @@ def parse_arguments():
         parser.error(f"leases.py not found in {options.library}")
     if options.postgres and options.journal:
         parser.error("--journal does not apply to --postgres")
+    if {*IDLE_ROLES} & {*(options.roles or ())} and options.journal != "wal":
+        parser.error("the roles bulk and idle require --journal wal")
     if options.no_faults and (options.service or options.roles):
         parser.error("--no-faults has its own workers")
     if options.no_faults and options.no_faults < MIN_HEALTHY_JOBS:

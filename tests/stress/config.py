@@ -19,6 +19,8 @@ ROLE_SETS = (
     # The highest commit rate.
     ("single", "background", "background", "background", "plain"),
 )
+# Only the idle workers checkpoint, so this set needs a WAL. They do so without the write lock.
+IDLE_ROLES = ("bulk", "idle", "idle")
 
 # A service round uses the queue as a service would (see `service`). Each kind of consumer runs once
 # for each queue. Only one queue has output files, because publishing verifies the lease, and would
@@ -81,6 +83,11 @@ class RoundConfig:
     def library_has_handle(self):
         """Return whether the library has `connect` and `leasekit.sql.add`."""
         return Path(self.library, "leasekit", "sql", "adding.py").exists()
+
+    @property
+    def has_idle_checkpoints(self):
+        module = Path(self.library, "leasekit", "backends", "idle_checkpoint.py")
+        return self.journal_mode == "wal" and module.exists()
 
     @property
     def library_has_history(self):

@@ -8,7 +8,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.stress.config import ROLE_SETS, SERVICE_ROLES
+from tests.stress.config import IDLE_ROLES, ROLE_SETS, SERVICE_ROLES
 from tests.stress.databases import SQLiteDatabase, copy_of_files
 from tests.stress.faults import StressRound
 from tests.stress.records import read_records
@@ -86,6 +86,8 @@ def run_rounds(base_config, tally, *, seconds, operations, only_roles=None, serv
     has those workers, and only they are required to have run. A `server` requires SERVICE_ROLES.
     """
     role_sets = [*ROLE_SETS, SERVICE_ROLES] if base_config.library_has_results else ROLE_SETS
+    if base_config.has_idle_checkpoints:
+        role_sets = [*role_sets, IDLE_ROLES]
     if only_roles:
         role_sets = [only_roles]
     deadline = time.monotonic() + seconds

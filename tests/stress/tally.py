@@ -35,11 +35,13 @@ class Tally:
     def missing(self, config, only_roles=None):
         """Return the required parts of the workload that have not succeeded at least once."""
         if only_roles:
-            required = {f"writes by {role} workers" for role in only_roles if role != "reader"}
+            required = {f"writes by {role} workers" for role in {*only_roles} - {"reader", "idle"}}
             return sorted(required - self.successes.keys())
         required = set(REQUIRED)
         if config.library_has_results:
             required.update(f"writes by {role} workers" for role in CONSUMER_ROLES)
+        if config.has_idle_checkpoints:
+            required.add("WAL restart beside idle workers")
         if config.copy_in_block:
             required.add("copy in block")
         if config.copy_in_thread:

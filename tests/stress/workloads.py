@@ -5,7 +5,8 @@ import random
 import sqlite3
 import sys
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
+from unittest import mock
 
 import leasekit
 from leases import Fenced, FencedSink, LeaseLost, LeaseTable, take_over
@@ -358,6 +359,43 @@ class PollingWorkload(PlainWorkload):
             self.pause(0.0002)
 
 
+class BulkWorkload(PlainWorkload):
+    """An application that fills the WAL, leaves checkpoints to others, and notes each restart."""
+
+    busy_timeout_seconds = 5
+    wal_salts = None
+
+    def insert_rows(self, connection):
+        connection.execute("CREATE TABLE IF NOT EXISTS page (id INTEGER PRIMARY KEY, body)")
+        connection.execute("REPLACE INTO page VALUES (1, randomblob(100000))")
+        return super().insert_rows(connection)
+
+    def write(self, connection):
+        super().write(connection)
+        with open(f"{self.config.database}-wal", "rb") as wal:  # this file has no locks to drop
+            salts = wal.read(24)[16:]
+        if self.wal_salts not in (None, salts):
+            self.log.record("WAL restart beside idle workers", EVENT)
+        self.wal_salts = salts
+        self.pause(0.005)
+
+
+class IdleWorkload(Workload):
+    """Poll an empty queue, and checkpoint far more often than a real worker does."""
+
+    def step(self):
+        from leasekit.backends import idle_checkpoint  # `--library` can select an earlier release
+
+        def sleep(seconds, real_sleep=time.sleep):
+            if self.should_stop():
+                raise SystemExit
+            real_sleep(seconds)
+
+        with mock.patch.multiple(idle_checkpoint, MAX_FRAMES=100, CHECK_SECONDS=0):
+            with mock.patch("leasekit.worker.loop.time", sleep=sleep), suppress(SystemExit):
+                leasekit.work(lambda held: None, forever=True, db=self.config.database)
+
+
 class CopyWorkload(Workload):
     """Copy the files regardless of what other threads are doing, or idle if that is disabled."""
 
@@ -377,4 +415,6 @@ THREADS_BY_ROLE = {
     "queue": [QueueWorkload, CopyWorkload],
     "plain": [PlainWorkload],
     "polling": [PollingWorkload],
+    "bulk": [BulkWorkload],
+    "idle": [IdleWorkload, CopyWorkload],
 }

@@ -1,0 +1,98 @@
+"""Checkpoint the WAL that an application has filled while the library had nothing to write.
+
+`leases.py` avoids SQLite's WAL-reset bug by holding the write lock during its checkpoints. An idle
+worker must not take that lock, because an application's transaction that reads first cannot wait
+for it. An open read transaction avoids the bug too: either it keeps the WAL from restarting, or the
+WAL was already copied when it began, and then it keeps the checkpoint from writing.
+
+Another thread drops that reader's lock if it copies the files; see "File locks" in `leases.py`. A
+second lock on the reader's slot survives that. It keeps the WAL from restarting, and stops every
+checkpoint at the same frame, so that two which overlap write the same version of each page.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import struct
+import time
+from contextlib import closing, suppress
+from functools import partial
+from typing import Final, NamedTuple
+
+from leases import CONNECT_OPTIONS, FULL_FSYNC, OPEN_WAL, _Database
+
+CHECK_SECONDS: Final = 1.0
+MAX_FRAMES: Final = 2000  # twice the threshold of a connection that checkpoints by itself
+MAX_PASSES: Final = 10  # the WAL restarts only after a pass during which nothing was committed
+
+# In the -shm file; see https://sqlite.org/walformat.html. Slot 0 is for readers that skip the WAL.
+INDEX_FORMAT: Final = struct.Struct("=16x I 76x I 4x 4I")  # mxFrame, nBackfill, read marks 1 to 4
+FIRST_READ_LOCK: Final = 124  # the byte of slot 1
+UNUSED_MARK: Final = 0xFFFFFFFF
+
+
+class _WalIndex(NamedTuple):
+    frames: int
+    copied_frames: int
+    read_marks: dict[int, int]  # from a slot's lock byte to the last frame that its readers see
+
+    def needs_checkpoint(self) -> bool:
+        return self.frames > MAX_FRAMES and self.copied_frames < self.frames
+
+
+class IdleCheckpoint:
+    """Keeps the WAL of one connection's database small, without taking the write lock."""
+
+    def __init__(self, database: _Database) -> None:
+        self._database = database
+        self._check_at = 0.0
+
+    def run_if_due(self) -> None:
+        """Checkpoint a large WAL. After a database error, a later call tries again."""
+        if time.monotonic() < self._check_at:
+            return
+        with suppress(sqlite3.Error):
+            if self._read_index().needs_checkpoint():
+                self._checkpoint()
+        self._check_at = time.monotonic() + CHECK_SECONDS
+
+    def _read_index(self) -> _WalIndex:
+        """Return the state of the WAL. It seems empty with a rollback journal, and on Windows."""
+        locks = self._database._locks
+        header = locks.header(INDEX_FORMAT.size) if locks.is_wal else b""
+        if len(header) < INDEX_FORMAT.size:
+            return _WalIndex(0, 0, {})
+        frames, copied_frames, *marks = INDEX_FORMAT.unpack(header)
+        slots = enumerate(marks, FIRST_READ_LOCK)
+        read_marks = {byte: mark for byte, mark in slots if mark != UNUSED_MARK}
+        return _WalIndex(frames, copied_frames, read_marks)
+
+    def _checkpoint(self) -> None:
+        connect = partial(sqlite3.connect, self._database.path, timeout=0, **CONNECT_OPTIONS)
+        self._database._check_file()  # or connecting could create a file
+        with closing(connect()) as reader, closing(connect()) as checkpointer:
+            self._database._check_file()  # or the WAL could be copied into another database
+            checkpointer.execute(FULL_FSYNC)
+            for _ in range(MAX_PASSES):
+                copied_before = self._read_index().copied_frames
+                reader.execute("BEGIN")
+                reader.execute(OPEN_WAL).fetchall()
+                self._copy_frames(checkpointer)
+                reader.execute("COMMIT")
+                index = self._read_index()
+                if not index.needs_checkpoint() or index.copied_frames == copied_before:
+                    return
+
+    def _copy_frames(self, checkpointer: sqlite3.Connection) -> None:
+        """Checkpoint under a second lock on the newest reader's slot."""
+        marks = self._read_index().read_marks
+        if not marks:
+            return
+        byte = max(marks, key=marks.__getitem__)
+        locks = self._database._locks
+        try:
+            # Until the slot is locked, another checkpoint can mark it as unused.
+            if locks.protect_read_lock((byte, 1)) and byte in self._read_index().read_marks:
+                checkpointer.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        finally:
+            locks.release_read_lock((byte, 1))

@@ -1,0 +1,185 @@
+"""A worker that only polls checkpoints the WAL that an application has filled."""
+
+import os
+import sqlite3
+import time
+from contextlib import closing, nullcontext
+from unittest import mock
+
+import leasekit
+import leases
+from leasekit.backends import idle_checkpoint
+from leasekit.backends.sqlite import SQLiteBackend
+from tests.core.helpers import (
+    MultiprocessTestCase,
+    copy_directory,
+    on_platform,
+    requires_linux,
+    requires_posix,
+)
+from tests.support.slow import slow
+from tests.support.spawned import TIMEOUT_SECONDS
+
+MAX_FRAMES = 50
+APPLICATION = """
+import sqlite3
+connection = sqlite3.connect(sys.argv[1], timeout=0, isolation_level=None)
+connection.executescript("PRAGMA wal_autocheckpoint = 0;" + sys.stdin.read())
+"""
+WRITE = "INSERT INTO page VALUES ('small');"
+
+
+@requires_posix
+class IdleCheckpointTestCase(MultiprocessTestCase):
+    def setUp(self):
+        super().setUp()
+        self.enter(mock.patch.multiple(idle_checkpoint, MAX_FRAMES=MAX_FRAMES, CHECK_SECONDS=0))
+        leasekit.add(db=self.path)
+        self.application = self.connect()
+        self.application.execute("PRAGMA wal_autocheckpoint = 0")
+        self.application.execute("CREATE TABLE page (body)")
+
+    def open_session(self):
+        self.session = self.enter(closing(SQLiteBackend(str(self.path)).session(0)))
+
+    def poll(self):
+        self.assertEqual(self.session.poll(("SELECT 1", {})), [(1,)])
+
+    def write(self, pages=2 * MAX_FRAMES):
+        self.application.execute("INSERT INTO page VALUES (zeroblob(?))", [pages * 4096])
+
+    def restarts(self, write=None):
+        """Return whether the next commit overwrites the WAL, which it does once that is copied."""
+        wal = self.path.with_name("leases.db-wal")  # it has no locks to drop
+        salts = wal.read_bytes()[16:24]
+        write() if write else self.application.execute(WRITE)
+        return wal.read_bytes()[16:24] != salts
+
+    def before_checkpoint(self, action):
+        """Call `action` just before each checkpoint by a new connection."""
+        connect = sqlite3.connect
+
+        class Hooked(sqlite3.Connection):
+            def execute(self, sql, *arguments):
+                if "wal_checkpoint" in sql:
+                    action()
+                return super().execute(sql, *arguments)
+
+        def hooked_connect(*arguments, **options):
+            return connect(*arguments, **options, factory=Hooked)
+
+        return mock.patch.object(sqlite3, "connect", hooked_connect)
+
+
+class PollTest(IdleCheckpointTestCase):
+    def test_large_wal_is_copied_on_any_version_and_posix_system(self):
+        for is_affected, platform in (True, nullcontext()), (False, on_platform("darwin")):
+            with mock.patch.object(leases, "MANUAL_CHECKPOINTS", is_affected), platform:
+                self.open_session()
+            self.write()
+            self.poll()
+            self.assertTrue(self.restarts())
+
+    def test_small_or_copied_wal_is_left_alone(self):
+        self.open_session()
+        with mock.patch.object(sqlite3, "connect") as connect:
+            self.write(pages=1)
+            self.poll()
+            self.write()
+            self.application.execute("PRAGMA wal_checkpoint").fetchall()
+            self.poll()
+        connect.assert_not_called()
+
+    def test_checkpoint_neither_takes_nor_awaits_the_write_lock(self):
+        self.open_session()
+        self.write()
+        self.application.execute("BEGIN IMMEDIATE")
+        size = self.path.stat().st_size
+        self.poll()
+        self.assertGreater(self.path.stat().st_size, size)
+
+    def test_commits_during_a_checkpoint_are_copied_too(self):
+        commits = [WRITE] * 3
+        self.open_session()
+        self.write()
+        with self.before_checkpoint(lambda: commits and self.application.execute(commits.pop())):
+            self.poll()
+        self.assertTrue(self.restarts())
+
+    def test_checkpoint_that_a_reader_blocks_is_repeated_only_after_an_interval(self):
+        self.open_session()
+        reader = self.connect()
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM page").fetchall()
+        self.write()
+        self.poll()  # copies what the reader can see
+        with self.before_checkpoint(attempts := mock.Mock()):
+            with mock.patch.object(idle_checkpoint, "CHECK_SECONDS", 3600):
+                self.poll()
+                self.poll()
+        self.assertEqual(attempts.call_count, 1)
+
+    def test_failed_checkpoint_is_no_error_and_keeps_no_lock(self):
+        self.open_session()
+        self.write()
+        with self.before_checkpoint(mock.Mock(side_effect=sqlite3.OperationalError("is full"))):
+            self.poll()
+        self.poll()
+        self.assertTrue(self.restarts())
+
+    def test_wal_is_not_copied_into_a_file_that_replaces_the_database(self):
+        def replace_and_connect(*arguments, connect=sqlite3.connect, **options):
+            if backup.exists():
+                os.replace(backup, self.path)
+            return connect(*arguments, **options)
+
+        backup = self.folder / "backup.db"
+        with closing(sqlite3.connect(backup)) as connection:
+            connection.executescript("PRAGMA journal_mode = WAL; CREATE TABLE restored (id)")
+        content = backup.read_bytes()
+        self.open_session()
+        self.write()
+        with mock.patch.object(sqlite3, "connect", replace_and_connect):
+            self.poll()
+        self.assertTrue(self.path.read_bytes() == content)
+
+    @slow
+    def test_worker_with_a_free_slot_checkpoints(self):
+        def fill_wal_and_wait(held):
+            self.run_script(APPLICATION, "INSERT INTO page VALUES (zeroblob(1000000))")
+            deadline = time.monotonic() + TIMEOUT_SECONDS
+            while self.path.stat().st_size < 1_000_000 and time.monotonic() < deadline:
+                time.sleep(0.01)
+            return self.path.stat().st_size
+
+        leasekit.add("job", db=self.path)
+        leasekit.work(fill_wal_and_wait, concurrency=2, ttl=3600, db=self.path)
+        self.assertGreater(leasekit.result("job", db=self.path), 1_000_000)
+
+
+@slow
+class WalResetTest(IdleCheckpointTestCase):
+    """tests/crash/test_wal_reset.py shows that a restart during a checkpoint loses a commit."""
+
+    def assert_no_restart(self, prepare):
+        def compete():
+            if not outcomes:
+                prepare()
+                script = f"PRAGMA wal_checkpoint; {WRITE}"
+                outcomes.append(self.restarts(lambda: self.run_script(APPLICATION, script)))
+
+        outcomes = []
+        self.write()
+        with self.before_checkpoint(compete):
+            self.poll()
+        self.assertEqual(outcomes, [False])
+
+    def test_reader_keeps_the_wal_from_restarting(self):
+        with on_platform("darwin"):  # which has no second lock
+            self.open_session()
+        self.assert_no_restart(lambda: None)
+
+    @requires_linux
+    def test_wal_cannot_restart_after_a_copy_has_dropped_the_readers_lock(self):
+        self.open_session()
+        self.assert_no_restart(lambda: copy_directory(self.path))
