@@ -127,6 +127,13 @@ class PollTest(IdleCheckpointTestCase):
         self.poll()
         self.assertTrue(self.restarts())
 
+    def test_deleted_database_is_not_created_again(self):
+        self.open_session()
+        self.write()
+        self.path.unlink()
+        self.session.leases.idle_checkpoint.run_if_due()
+        self.assertFalse(self.path.exists())
+
     def test_wal_is_not_copied_into_a_file_that_replaces_the_database(self):
         def replace_and_connect(*arguments, connect=sqlite3.connect, **options):
             if backup.exists():
@@ -183,3 +190,21 @@ class WalResetTest(IdleCheckpointTestCase):
     def test_wal_cannot_restart_after_a_copy_has_dropped_the_readers_lock(self):
         self.open_session()
         self.assert_no_restart(lambda: copy_directory(self.path))
+
+    @requires_linux
+    def test_checkpoint_is_skipped_if_the_readers_slot_was_freed_before_the_second_lock(self):
+        def free_the_slot(locks, lock, protect=leases._OfdLocks.protect_read_lock):
+            earlier_reader.close()
+            copy_directory(self.path)
+            self.run_script(APPLICATION, f"{WRITE} PRAGMA wal_checkpoint")
+            return protect(locks, lock)
+
+        self.open_session()
+        self.write()
+        earlier_reader = self.connect()  # takes the first slot, which is never marked as unused
+        earlier_reader.executescript("BEGIN; SELECT * FROM page")
+        self.write()
+        with mock.patch.object(leases._OfdLocks, "protect_read_lock", free_the_slot):
+            with self.before_checkpoint(attempts := mock.Mock()):
+                self.poll()
+        attempts.assert_not_called()

@@ -107,13 +107,6 @@ class StoppedGroupTest(TimeoutTestCase):
         self.assert_ends(process, 123, steps_left=0)
         self.assertFalse((self.folder / "overlapped").exists())
 
-    def test_suspended_step_is_resumed_to_handle_sigterm(self):
-        process = self.start_job(f"{STEP} & echo $! > leader; wait")
-        os.kill(int(self.wait_for_text("leader")), signal.SIGSTOP)
-        # A parent in the same session keeps the kernel from resuming the orphaned group itself.
-        process.terminate()
-        self.assertEqual(self.assert_ends(process, 143, steps_left=0), "")
-
     def test_step_that_outlasts_sigterm_is_killed_with_its_later_steps(self):
         later_step = f'timeout 100 sh -c "{SLEEP}"'.replace("$$", r"\$\$")
         step = f"trap : TERM; echo $$ >> begun; sleep 100; {later_step}; :"
@@ -176,14 +169,19 @@ class SparedGroupTest(TimeoutTestCase):
         self.assert_ends(process, 3, steps_left=1)
 
 
+@slow
 class LeaderTest(TimeoutTestCase):
     def setUp(self):
         super().setUp()
-        self.leader = subprocess.Popen(["timeout", "100", "sleep", "100"])
+        self.leader = subprocess.Popen(["timeout", "100", "sh", "-c", SLEEP], cwd=self.folder)
         self.addCleanup(self.leader.wait)
-        self.addCleanup(os.killpg, self.leader.pid, signal.SIGKILL)
-        self.wait_until(lambda: os.getpgid(self.leader.pid) == self.leader.pid, "it has a group")
+        self.addCleanup(self.kill_group)
+        self.wait_for_text("begun")
         self.groups = timeout_groups.TimeoutGroups()
+
+    def kill_group(self):
+        with suppress(ProcessLookupError):
+            os.killpg(self.leader.pid, signal.SIGKILL)
 
     def find(self, **changes):
         """Find the leader, and none of another test that runs in this process group."""
@@ -203,6 +201,21 @@ class LeaderTest(TimeoutTestCase):
             self.find()
             self.groups.terminate()
             kill.assert_called_once_with(self.leader.pid, signal.SIGTERM)
+
+    def test_suspended_group_is_resumed_to_handle_sigterm(self):
+        self.find()
+        os.killpg(self.leader.pid, signal.SIGSTOP)
+        os.waitid(os.P_PID, self.leader.pid, os.WSTOPPED)
+        self.groups.terminate()
+        self.wait_until(lambda: not self.running_steps(), "the step has ended")
+
+    def test_group_is_left_alone_once_its_leader_is_a_zombie(self):
+        self.find()
+        self.leader.kill()
+        os.waitid(os.P_PID, self.leader.pid, os.WEXITED | os.WNOWAIT)
+        self.groups.terminate()
+        self.groups.kill()
+        self.assertEqual((self.groups.is_running(), len(self.running_steps())), (False, 1))
 
     def test_group_of_another_user_is_not_awaited(self):
         self.find()
