@@ -26,15 +26,16 @@ MAX_FRAMES: Final = 2000  # twice the threshold of a connection that checkpoints
 MAX_PASSES: Final = 10  # the WAL restarts only after a pass during which nothing was committed
 
 # In the -shm file; see https://sqlite.org/walformat.html. Slot 0 is for readers that skip the WAL.
-INDEX_FORMAT: Final = struct.Struct("=16x I 76x I 4x 4I")  # mxFrame, nBackfill, read marks 1 to 4
-FIRST_READ_LOCK: Final = 124  # the byte of slot 1
+INDEX_FORMAT: Final = struct.Struct("=16x I 12x 8s 56x I 4x 4I")  # the fields of `_WalIndex`
+READ_LOCKS: Final = (124, 1), (125, 1), (126, 1), (127, 1)  # the byte ranges of slots 1 to 4
 UNUSED_MARK: Final = 0xFFFFFFFF
 
 
 class _WalIndex(NamedTuple):
     frames: int
+    salts: bytes  # change when the WAL restarts
     copied_frames: int
-    read_marks: dict[int, int]  # from a slot's lock byte to the last frame that its readers see
+    read_marks: dict[tuple[int, int], int]  # from a slot's lock to the last frame that it can see
 
     def needs_checkpoint(self) -> bool:
         return self.frames > MAX_FRAMES and self.copied_frames < self.frames
@@ -46,26 +47,37 @@ class IdleCheckpoint:
     def __init__(self, database: _Database) -> None:
         self._database = database
         self._check_at = 0.0
+        self._large_wal = b""  # its salts, if the previous check found one
 
     def run_if_due(self) -> None:
         """Checkpoint a large WAL. After a database error, a later call tries again."""
         if time.monotonic() < self._check_at:
             return
         with suppress(sqlite3.Error):
-            if self._read_index().needs_checkpoint():
+            index = self._read_index()
+            # Wait for a second check, because an application may be about to run its own
+            # checkpoint after a large import, and SQLite refuses that during another one.
+            was_large = index.salts == self._large_wal
+            self._large_wal = index.salts if index.needs_checkpoint() else b""
+            if was_large and index.needs_checkpoint():
                 self._checkpoint()
         self._check_at = time.monotonic() + CHECK_SECONDS
+
+    def close(self) -> None:
+        """Clear a lock that an interrupt has left, which would keep the WAL from restarting."""
+        for lock in READ_LOCKS:
+            self._database._locks.release_read_lock(lock)
 
     def _read_index(self) -> _WalIndex:
         """Return the state of the WAL. It seems empty with a rollback journal, and on Windows."""
         locks = self._database._locks
         header = locks.header(INDEX_FORMAT.size) if locks.is_wal else b""
         if len(header) < INDEX_FORMAT.size:
-            return _WalIndex(0, 0, {})
-        frames, copied_frames, *marks = INDEX_FORMAT.unpack(header)
-        slots = enumerate(marks, FIRST_READ_LOCK)
-        read_marks = {byte: mark for byte, mark in slots if mark != UNUSED_MARK}
-        return _WalIndex(frames, copied_frames, read_marks)
+            return _WalIndex(0, b"", 0, {})
+        frames, salts, copied_frames, *marks = INDEX_FORMAT.unpack(header)
+        slots = zip(READ_LOCKS, marks, strict=True)
+        read_marks = {lock: mark for lock, mark in slots if mark != UNUSED_MARK}
+        return _WalIndex(frames, salts, copied_frames, read_marks)
 
     def _checkpoint(self) -> None:
         connect = partial(sqlite3.connect, self._database.path, timeout=0, **CONNECT_OPTIONS)
@@ -88,11 +100,11 @@ class IdleCheckpoint:
         marks = self._read_index().read_marks
         if not marks:
             return
-        byte = max(marks, key=marks.__getitem__)
+        lock = max(marks, key=marks.__getitem__)
         locks = self._database._locks
         try:
             # Until the slot is locked, another checkpoint can mark it as unused.
-            if locks.protect_read_lock((byte, 1)) and byte in self._read_index().read_marks:
+            if locks.protect_read_lock(lock) and lock in self._read_index().read_marks:
                 checkpointer.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         finally:
-            locks.release_read_lock((byte, 1))
+            locks.release_read_lock(lock)

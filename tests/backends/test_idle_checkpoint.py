@@ -42,8 +42,10 @@ class IdleCheckpointTestCase(MultiprocessTestCase):
     def open_session(self):
         self.session = self.enter(closing(SQLiteBackend(str(self.path)).session(0)))
 
-    def poll(self):
-        self.assertEqual(self.session.poll(("SELECT 1", {})), [(1,)])
+    def poll(self, times=2):
+        """Poll until the second check, which is the first that can checkpoint."""
+        for _ in range(times):
+            self.assertEqual(self.session.poll(("SELECT 1", {})), [(1,)])
 
     def write(self, pages=2 * MAX_FRAMES):
         self.application.execute("INSERT INTO page VALUES (zeroblob(?))", [pages * 4096])
@@ -90,6 +92,25 @@ class PollTest(IdleCheckpointTestCase):
             self.poll()
         connect.assert_not_called()
 
+    def test_application_has_until_the_next_check_for_its_own_checkpoint(self):
+        self.open_session()
+        with mock.patch.object(sqlite3, "connect") as connect:
+            for _ in range(2):
+                self.write()
+                self.poll(times=1)
+                self.application.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        connect.assert_not_called()
+
+    def test_closing_clears_the_lock_of_an_interrupted_checkpoint(self):
+        self.table()  # keeps the library's descriptors open
+        self.open_session()
+        self.write()
+        locks = self.session.leases._db._locks
+        with mock.patch.object(locks, "release_read_lock", side_effect=KeyboardInterrupt):
+            self.assertRaises(KeyboardInterrupt, self.poll)
+        self.session.close()
+        self.assertTrue(self.restarts())
+
     def test_checkpoint_neither_takes_nor_awaits_the_write_lock(self):
         self.open_session()
         self.write()
@@ -116,7 +137,6 @@ class PollTest(IdleCheckpointTestCase):
         with self.before_checkpoint(attempts := mock.Mock()):
             with mock.patch.object(idle_checkpoint, "CHECK_SECONDS", 3600):
                 self.poll()
-                self.poll()
         self.assertEqual(attempts.call_count, 1)
 
     def test_failed_checkpoint_is_no_error_and_keeps_no_lock(self):
@@ -130,6 +150,7 @@ class PollTest(IdleCheckpointTestCase):
     def test_deleted_database_is_not_created_again(self):
         self.open_session()
         self.write()
+        self.poll(times=1)
         self.path.unlink()
         self.session.leases.idle_checkpoint.run_if_due()
         self.assertFalse(self.path.exists())

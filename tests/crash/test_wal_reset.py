@@ -55,7 +55,8 @@ def run_worker(path, mode):
 
     with on_platform("linux" if "second lock" in mode else "darwin"):
         session = SQLiteBackend(path).session(0)
-    with mock.patch.multiple(idle_checkpoint, MAX_FRAMES=0, MAX_PASSES=1):
+    with mock.patch.multiple(idle_checkpoint, MAX_FRAMES=0, MAX_PASSES=1, CHECK_SECONDS=0):
+        session.poll(("SELECT 1", {}))  # only the second check starts a checkpoint
         with mock.patch.object(sqlite3, "connect", connect):
             session.poll(("SELECT 1", {}))
 
