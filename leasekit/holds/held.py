@@ -59,6 +59,7 @@ class Held(_HeldFields):
     attempt: int = 1
     queue: str | Any = None
     _gate: WriteGate | None = None
+    _end_limit: Callable[[], None] = staticmethod(lambda: None)
 
     if not TYPE_CHECKING:  # which would forget the type of each item
 

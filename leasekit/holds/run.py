@@ -58,7 +58,12 @@ class UserCodeRun:
         path = self.output.path if self.output else None
         held = Held(self._name, epoch, self._cancellation.lost, path)
         held._gate = self._gate
+        held._end_limit = self._end_limit
         return held
+
+    def _end_limit(self) -> None:
+        """Stop applying the limit, because the user's code has ended and only cleanup remains."""
+        self._limit_at = math.inf
 
     def call_at_limit(
         self, timer: SharedTimer, callback: Callable[[], object], cleanup: ExitStack
@@ -73,8 +78,9 @@ class UserCodeRun:
         return time.monotonic() - self._limit_at
 
     def expire(self) -> None:
-        """Cancel the work because `limit` has passed."""
-        self._cancellation.cancel(new_limit_error(self.describe_timeout()))
+        """Cancel the work because `limit` has passed, unless it no longer applies."""
+        if self._limit_at < math.inf:
+            self._cancellation.cancel(new_limit_error(self.describe_timeout()))
 
     def describe_timeout(self) -> str:
         """Return the reason for a run that has exceeded its limit."""

@@ -26,6 +26,13 @@ def expire_after_stop(block, expire=UserCodeRun.expire):
 UserCodeRun.expire = expire_after_stop{LIMIT_AFTER_START}"""
 # PR_SET_CHILD_SUBREAPER (36) makes a process adopt orphans, as PID 1 of a container does.
 BECOME_SUBREAPER: Final = "import ctypes, os, subprocess, sys; ctypes.CDLL(None).prctl(36, 1)"
+DENY_PROC: Final = """
+import os
+def list_directory(path, listdir=os.listdir):
+    if path == "/proc":
+        raise PermissionError
+    return listdir(path)
+os.listdir = list_directory"""
 DENY_SIGNALS: Final = """
 import os
 def deny(pid, signum):
@@ -81,6 +88,12 @@ class CleanupTest(ScriptTestCase):
         process.terminate()
         self.assertEqual(process.wait(TIMEOUT_SECONDS), 143)
         self.assertRegex(process.stderr.read(), r"\Aleases: warning: .*SIGKILL.*'a'.*\n\Z")
+
+    def test_signal_is_forwarded_if_proc_cannot_be_listed(self) -> None:
+        program = patched_leases(DENY_PROC)
+        process = self.start_script("echo > begun; exec sleep 100", program=program)
+        process.terminate()
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 143)
 
     def test_stopped_command_is_resumed_to_handle_sigterm(self) -> None:
         command = "trap 'echo heard; exit' TERM; echo > begun; kill -STOP $$"

@@ -132,6 +132,23 @@ class StoppedGroupTest(TimeoutTestCase):
         self.assert_ends(process, 124, steps_left=0)
         self.assertTrue((self.folder / "drained").exists())
 
+    def test_limit_that_passes_while_the_step_exits_does_not_make_a_shutdown_a_timeout(self):
+        step = "trap 'trap \"\" TERM; sleep 2; exit' TERM; echo $$ >> begun; sleep 100 & wait"
+        self.run_in_process("add", "job")
+        for argv, status in (("run", "a"), 143), (("work", "--attempts", "1"), -signal.SIGTERM):
+            process = self.start_job(f"{STEP}; :", step, (*argv, "--limit", "1.9"))
+            process.terminate()
+            self.assert_ends(process, status, steps_left=0)
+        self.assertEqual(self.query("SELECT state, attempts FROM leases_queue"), [("open", 0)])
+
+    def test_nested_run_kills_its_step_and_releases_its_lease_before_it_is_killed(self):
+        grace = "child.KILL_GRACE_SECONDS = 2; child.MIN_GRACE_SECONDS = 0.1"
+        program = patched_leases(f"{grace}; child.NESTED_MARGIN_SECONDS = 1.8{LIMIT_AFTER_START}")
+        argv = "run", "outer", "--limit", "0.2", "--", *program, "run", "inner"
+        process = self.start_job(f"{STEP}; :", IGNORE_SIGTERM, argv, program)
+        self.assert_ends(process, 124, steps_left=0)
+        self.assertEqual(self.run_in_process("run", "inner", "true")[0], 0)
+
     def test_command_can_stop_its_step_first(self):
         """The step gets no signal before the command's own, and none that ends its cleanup."""
         cleanup = "sleep 0.2; echo > cleaning; sleep 0.5 && echo drained >> events; exit"
@@ -222,3 +239,11 @@ class LeaderTest(TimeoutTestCase):
         with mock.patch("os.kill", side_effect=PermissionError):
             self.groups.terminate()
         self.assertFalse(self.groups.is_running())
+
+    def test_step_of_another_user_is_not_awaited_after_sigkill(self):
+        self.find()
+        with mock.patch("os.kill"), mock.patch("os.killpg", side_effect=PermissionError):
+            self.groups.terminate()
+            self.assertTrue(self.groups.is_running())
+            self.groups.kill()
+            self.assertFalse(self.groups.is_running())

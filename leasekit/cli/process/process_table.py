@@ -37,7 +37,10 @@ ProcessTable = dict[ProcessId, ProcessInfo]
 
 def list_processes() -> ProcessTable:
     """Return all processes."""
-    names = os.listdir("/proc") if os.path.isdir("/proc") else ()
+    try:
+        names = os.listdir("/proc")
+    except OSError:  # it is missing or forbidden, which must not keep COMMAND from being stopped
+        return {}
     return read_processes(*map(int, filter(str.isdigit, names)))
 
 
