@@ -53,20 +53,31 @@ class IdleCheckpoint:
         """Checkpoint a large WAL. After a database error, a later call tries again."""
         if time.monotonic() < self._check_at:
             return
+        should_check_soon = False
         with suppress(sqlite3.Error):
-            index = self._read_index()
-            # Wait for a second check, because an application may be about to run its own
-            # checkpoint after a large import, and SQLite refuses that during another one.
-            was_large = index.salts == self._large_wal
-            self._large_wal = index.salts if index.needs_checkpoint() else b""
-            if was_large and index.needs_checkpoint():
-                self._checkpoint()
-        self._check_at = time.monotonic() + CHECK_SECONDS
+            should_check_soon = self._check()
+        if not should_check_soon:
+            self._check_at = time.monotonic() + CHECK_SECONDS
 
     def close(self) -> None:
         """Clear a lock that an interrupt has left, which would keep the WAL from restarting."""
         for lock in READ_LOCKS:
             self._database._locks.release_read_lock(lock)
+
+    def _check(self) -> bool:
+        """Checkpoint if necessary. Return whether the very next poll should check again."""
+        index = self._read_index()
+        was_large = index.salts == self._large_wal
+        self._large_wal = index.salts if index.needs_checkpoint() else b""
+        # Wait for a second check, because an application may be about to run its own checkpoint
+        # after a large import, and SQLite refuses that during another one.
+        if not (was_large and index.needs_checkpoint()):
+            return False
+        if self._database._locks.has_other_writer():  # which may be archiving the files
+            return True
+        self._checkpoint()
+        # A transaction that began before everything was copied does not restart the WAL.
+        return not self._read_index().needs_checkpoint()
 
     def _read_index(self) -> _WalIndex:
         """Return the state of the WAL. It seems empty with a rollback journal, and on Windows."""

@@ -112,12 +112,28 @@ class PollTest(IdleCheckpointTestCase):
         self.assertTrue(self.restarts())
 
     def test_checkpoint_neither_takes_nor_awaits_the_write_lock(self):
+        def begin():
+            if not self.application.in_transaction:
+                self.application.execute("BEGIN IMMEDIATE")
+
+        self.open_session()
+        self.write()
+        size = self.path.stat().st_size
+        with self.before_checkpoint(begin):
+            self.poll()
+        self.assertGreater(self.path.stat().st_size, size)
+
+    @requires_linux
+    def test_no_checkpoint_starts_while_the_application_holds_the_write_lock(self):
         self.open_session()
         self.write()
         self.application.execute("BEGIN IMMEDIATE")
         size = self.path.stat().st_size
         self.poll()
-        self.assertGreater(self.path.stat().st_size, size)
+        self.assertEqual(self.path.stat().st_size, size)
+        self.application.execute("ROLLBACK")
+        self.poll(times=1)
+        self.assertTrue(self.restarts())
 
     def test_commits_during_a_checkpoint_are_copied_too(self):
         commits = [WRITE] * 3
@@ -125,6 +141,18 @@ class PollTest(IdleCheckpointTestCase):
         self.write()
         with self.before_checkpoint(lambda: commits and self.application.execute(commits.pop())):
             self.poll()
+        self.assertTrue(self.restarts())
+
+    def test_transaction_that_overlaps_a_checkpoint_is_copied_at_the_next_poll(self):
+        self.open_session()
+        self.write()
+        self.poll(times=1)
+        with mock.patch.object(idle_checkpoint, "CHECK_SECONDS", 3600):
+            with self.before_checkpoint(lambda: self.application.execute("BEGIN IMMEDIATE")):
+                self.poll(times=1)
+            self.application.execute(WRITE)
+            self.application.execute("COMMIT")
+            self.poll(times=1)
         self.assertTrue(self.restarts())
 
     def test_checkpoint_that_a_reader_blocks_is_repeated_only_after_an_interval(self):
