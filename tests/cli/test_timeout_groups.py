@@ -114,6 +114,18 @@ class StoppedGroupTest(TimeoutTestCase):
         process.terminate()
         self.assertEqual(self.assert_ends(process, 143, steps_left=0).count("SIGKILL"), 1)
 
+    def test_step_that_survives_sigkill_is_not_awaited_for_a_second_grace_period(self):
+        ignore_sigkill = """
+import os
+killpg = os.killpg
+os.killpg = lambda group, signum: signum == 9 or killpg(group, signum)
+child.Child._end_of_grace = lambda self: 0"""
+        grace = "child.KILL_GRACE_SECONDS = 3600; child.MIN_GRACE_SECONDS = 0.1"
+        program = patched_leases(grace + ignore_sigkill)
+        process = self.start_job(f"{STEP}; :", IGNORE_SIGTERM, program=program)
+        process.terminate()
+        self.assert_ends(process, 143, steps_left=1)
+
     def test_step_that_starts_after_sigterm_is_stopped(self):
         script = f"trap : TERM; echo $$ >> begun; sleep 100; {STEP}; :"
         program = patched_leases(SHORT_GRACE + LIMIT_AFTER_START)
@@ -239,11 +251,3 @@ class LeaderTest(TimeoutTestCase):
         with mock.patch("os.kill", side_effect=PermissionError):
             self.groups.terminate()
         self.assertFalse(self.groups.is_running())
-
-    def test_step_of_another_user_is_not_awaited_after_sigkill(self):
-        self.find()
-        with mock.patch("os.kill"), mock.patch("os.killpg", side_effect=PermissionError):
-            self.groups.terminate()
-            self.assertTrue(self.groups.is_running())
-            self.groups.kill()
-            self.assertFalse(self.groups.is_running())

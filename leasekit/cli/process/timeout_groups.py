@@ -66,11 +66,9 @@ class TimeoutGroups:
     def kill(self) -> None:
         """Send SIGKILL to the terminated groups, and to those that they have made since."""
         self._stopping |= {leader.pid for leader in _find_leaders(self._stopping)}
-        for group in self._stopping.copy():
-            try:
+        for group in self._stopping:
+            with suppress(ProcessLookupError, PermissionError):
                 os.killpg(group, signal.SIGKILL)
-            except (ProcessLookupError, PermissionError):  # only another user's processes are left
-                self._stopping.remove(group)
 
     def is_running(self) -> bool:
         """Return whether a terminated group is left. Forget the others, whose IDs can be reused."""
