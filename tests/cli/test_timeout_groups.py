@@ -88,6 +88,9 @@ class StoppedGroupTest(TimeoutTestCase):
         self.assertNotIn("SIGKILL", self.assert_ends(process, 124, steps_left=0))
 
     def test_forwarded_signal_stops_the_step(self):
+        # The command would inherit it as ignored if the tests run with `&`.
+        original = signal.signal(signal.SIGQUIT, signal.SIG_DFL)
+        self.addCleanup(signal.signal, signal.SIGQUIT, original)
         for signum, script, status in (
             (signal.SIGTERM, f"{STEP}; :", 143),
             (signal.SIGHUP, f"{STEP}; :", 129),
@@ -101,7 +104,8 @@ class StoppedGroupTest(TimeoutTestCase):
 
     def test_attempts_of_a_job_do_not_overlap(self):
         self.run_in_process("add", "a")
-        step = f"flock -n lock sh -c '{SLEEP}' || [ $? != 1 ] || touch overlapped"
+        check = "grep -qsv ') Z' /proc/$pid/stat && touch overlapped"
+        step = f"for pid in $(cat begun); do {check}; done; {SLEEP}"
         argv = "work", "--limit", "0.5", "--attempts", "2"
         process = self.start_job(f"{STEP}; :", step, argv, patched_leases(LIMIT_AFTER_START))
         self.assert_ends(process, 123, steps_left=0)
