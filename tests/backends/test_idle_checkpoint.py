@@ -175,6 +175,14 @@ class PollTest(IdleCheckpointTestCase):
         self.poll()
         self.assertTrue(self.restarts())
 
+    @requires_linux
+    def test_failure_of_the_lock_calls_is_no_error(self):
+        self.open_session()
+        self.write()
+        with mock.patch("fcntl.fcntl", side_effect=OSError("no locks available")):
+            self.poll()
+        self.assertFalse(self.restarts())
+
     def test_deleted_database_is_not_created_again(self):
         self.open_session()
         self.write()
