@@ -79,7 +79,12 @@ class DurabilityTest(EditCommandTestCase):
         self.assertCountEqual(calls, [("sync", path) for path in expected])
 
     def test_syncs_that_are_impossible_fail_no_command(self):
-        for number, is_affected in (errno.EACCES, stat.S_ISDIR), (errno.EINVAL, stat.S_ISREG):
+        for number, is_affected in (
+            (errno.EIO, stat.S_ISDIR),
+            (errno.EACCES, stat.S_ISDIR),
+            (errno.EINVAL, stat.S_ISREG),
+            (errno.EPERM, stat.S_ISREG),
+        ):
             self.file.write_text(OLD)
             with self.failing_syncs(number, is_affected):
                 self.begin_a_conflict()
