@@ -151,7 +151,11 @@ child.Child._end_of_grace = lambda self: 0"""
     def test_limit_that_passes_while_the_step_exits_does_not_make_a_shutdown_a_timeout(self):
         step = "trap 'trap \"\" TERM; sleep 2; exit' TERM; echo $$ >> begun; sleep 100 & wait"
         self.run_in_process("add", "job")
-        for argv, status in (("run", "a"), 143), (("work", "--attempts", "1"), -signal.SIGTERM):
+        for argv, status in (
+            (("run", "a"), 143),
+            (("edit", "plan.md"), 143),
+            (("work", "--attempts", "1"), -signal.SIGTERM),
+        ):
             process = self.start_job(f"{STEP}; :", step, (*argv, "--limit", "1.9"))
             process.terminate()
             self.assert_ends(process, status, steps_left=0)
