@@ -80,12 +80,12 @@ class Call(NamedTuple):
     may_repeat: bool
     arguments: Arguments | None = None  # of a tool
     is_owed: bool = False  # whether its intent is provisionally owed from the start
-    tick: int = 0  # as in `Binding`
-    identity: str = ""  # likewise
-    place: str = ""  # likewise
+    tick: int = 0  # orders one epoch's intents and replies, for an agent or the replay rule
+    identity: str = ""  # tells a tool's call from equal ones
+    place: str = ""  # a digest of the call and the LangGraph task that enclose it
     mark: str = ""  # see `turn_steps`
     request: ModelRequest | None = None  # of a model's call
-    act: Act | None = None  # as in `Binding`
+    act: Act | None = None  # only under the replay rule
 
 
 class TypedResult(JobResult):

@@ -46,8 +46,8 @@ def work(
     transaction. An idle worker waits for delayed jobs, and for jobs that other workers are running,
     because those may fail.
 
-    With several queues, a free slot goes to the one of which this worker runs the fewest jobs, and
-    queues with equally few take turns. Priorities apply only within a queue.
+    With several queues, the worker gives a free slot to the queue that occupies the fewest of its
+    slots. Queues that are tied take turns. Priorities apply only within a queue.
 
     Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
     `leasekit.sql.record_once` makes database writes idempotent, and `Held.effect` keeps external

@@ -23,9 +23,9 @@ Three reductions keep the search small:
 
 Not modelled: isolation and locking (every transaction is atomic, and so are acquiring and
 completing a hold), backoff, publishing files, Ctrl-C and task cancellation inside `perform`, nested
-effects, a name used both as a job and as a hold, lost replies to queue transactions, restores (rule
-6), results that cannot be stored and the shell form (rule 8), and reused steps (rule 9). That a
-worker claims only open jobs is assumed. Only safety is checked, and only within `EffectBounds`.
+effects, a name used both as a job and as a hold, lost replies to queue transactions, restores,
+results that cannot be stored, the shell form, and reused steps. That a worker claims only open jobs
+is assumed. Only safety is checked, and only within `EffectBounds`.
 
 `model_attempts` extends this model with every verdict, lost replies to them, and attempt counts.
 """
@@ -190,7 +190,7 @@ class _EffectState(NamedTuple):
     cancels_left: int
     attempts: tuple[_ModelAttempt | None, ...] = ()  # None if it has no process left
     requests: tuple[_Request, ...] = ()  # sorted
-    current: int | None = None  # the epoch of the attempt that rule 1 should admit
+    current: int | None = None  # the epoch of the attempt that may commit an intent
     last_again: tuple[str, int] | None = None  # its step and attempt
 
 
@@ -515,7 +515,7 @@ class EffectSearch:
             self._check_job(name, old, new)
 
     def _check_intents(self, name: str, old: Database, new: Database) -> None:
-        """Check the part of rule 7 that also applies to holds."""
+        """Check that an open intent keeps a job or a hold from finishing until it is settled."""
         is_done = new.lease.result is not None or new.job_state() == "done"
         is_given_up = new.job_state() == "given up"
         states = {effect.state for effect in new.effects if effect}
@@ -532,7 +532,7 @@ class EffectSearch:
             self._observe(EffectWitness.STILL_UNKNOWN, new.job_state() == "unknown")
 
     def _check_job(self, name: str, old: Database, new: Database) -> None:
-        """Check the rest of rule 7."""
+        """Check when a job enters and leaves the state unknown."""
         was, state, intents = old.job_state(), new.job_state(), new.blocking_intents()
         has_attempt = new.job is not None and new.job.attempts < self._bounds.max_attempts
         if state == "unknown":

@@ -35,7 +35,7 @@ def _replaces(module: ModuleType, name: str) -> Callable[[Callable[..., Any]], M
     return partial(Mutant, module, name)
 
 
-# ---- Rule 1: an intent requires the fence, and an attempt that is still current
+# ---- An intent requires the fence, and an attempt that is still current
 
 
 @_replaces(transitions, "is_current")
@@ -56,7 +56,7 @@ def requires_unexpired_lease(is_current, stored, caller):
     return is_current(stored, caller) and lease.epoch == caller.epoch and lease.deadline > NOW
 
 
-# ---- Rule 2: the first result stands
+# ---- The first result stands
 
 
 @_replaces(transitions, "record")
@@ -66,7 +66,7 @@ def last_result_stands(record, stored, now, *, intent, result):
     return record(stored, now, intent=intent, result=result)
 
 
-# ---- Rule 3: only NotPerformed clears an intent, its own, and only if no other call is open
+# ---- Only NotPerformed clears an intent, its own, and only if no other call is open
 
 
 @_replaces(protocol, "perform")
@@ -94,7 +94,7 @@ def clears_while_other_call_is_open(withdraw, stored, now, *, call, refusal):
     return withdraw(stored, now, call=call)
 
 
-# ---- Rule 4: `check` can only confirm
+# ---- `check` can only confirm
 
 
 @_replaces(protocol, "perform")
@@ -109,7 +109,7 @@ async def not_found_permits_call(perform, driver, call, function, check):
     return await perform(driver, call, function, clear_if_not_found)
 
 
-# ---- Rule 5: `resolve` names the attempt
+# ---- `resolve` names the attempt
 
 
 @_replaces(transitions, "resolve")
@@ -118,7 +118,7 @@ def resolves_any_attempt(resolve, stored, now, *, attempt, result):
     return resolve(stored, now, attempt=attempt, result=result)
 
 
-# ---- Rule 7: the state unknown
+# ---- The state unknown
 
 
 def _ignore_intent(transition, job, *arguments, **options):

@@ -184,7 +184,7 @@ class EffectModelControlTest(unittest.TestCase):
         ]
         self.assertEqual(trace, expected)
 
-    def test_other_parts_of_rule_7_are_each_necessary(self):
+    def test_other_rules_of_the_state_unknown_are_each_necessary(self):
         for bounds, mutant, violation in (
             (ONE_ATTEMPT, mutants.claim_ignores_intent, Violation.FINISHED_WITH_INTENT),
             (ONE_ATTEMPT, mutants.retry_ignores_intent, Violation.UNKNOWN_CLEARED),
