@@ -102,7 +102,7 @@ def fence(connection: object, held: Held) -> None:
     Call this function first in the transaction, outside any savepoint. It locks the name's row in
     `leases_fence` until the transaction ends, and then confirms the lease. The transaction can
     still commit after a later takeover or `cancel`, but always before the successor's first fenced
-    transaction.
+    transaction. A retry repeats its writes, unless `record_once` skips them.
 
     If another worker has that lock, a job is requeued without counting the attempt: on SQLite after
     the connection's timeout, and on PostgreSQL after one `ttl`. The exception is the driver's. On

@@ -172,7 +172,10 @@ class DocumentedCommandsTest(unittest.TestCase):
         ci_options = {"--full", "--fix"}  # of .ci/run and ruff
         uwsgi_options = {"--lazy-apps"}
         git_options = {"--force-with-lease"}
-        known = etcd_options.union(ci_options, uwsgi_options, git_options, *map(options, programs))
+        docker_options = {"--rm"}
+        django_options = {"--no-migrations", "--parallel"}
+        known = etcd_options | ci_options | uwsgi_options | git_options | docker_options
+        known = known.union(django_options, *map(options, programs))
         for path, text in pages():
             named = set(LONG_OPTION.findall(" ".join(code_spans(text))))
             with self.subTest(path.relative_to(PROJECT_ROOT)):

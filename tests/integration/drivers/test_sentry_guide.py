@@ -1,5 +1,6 @@
 """Run the Sentry recipe of docs/operations/monitoring.md, with a transport that only prints."""
 
+import json
 import sys
 
 from tests.project.documentation import blocks_by_heading
@@ -9,15 +10,14 @@ RECIPE = blocks_by_heading("docs/operations/monitoring.md", "python")[
     "Report failed jobs to Sentry"
 ]
 PRINT_EVENTS = """
+import json
 from functools import partial
 import sentry_sdk
 
 class PrintingTransport(sentry_sdk.Transport):
     def capture_envelope(self, envelope):
         if event := envelope.get_event():
-            (error,) = event["exception"]["values"]
-            functions = [frame["function"] for frame in error["stacktrace"]["frames"]]
-            print(event["extra"]["lease_event"], error["type"], "handle" in functions)
+            print(json.dumps(event, default=str))
 
 # The integrations would import every framework that is installed.
 options = {"transport": PrintingTransport(), "auto_enabling_integrations": False}
@@ -38,13 +38,49 @@ def handle(held):
 add("given up", "retried", "unknown")
 work(handle, attempts=2)
 """
+FAIL_WITHOUT_TRACEBACKS = """
+from leasekit import GiveUp, add, work
+
+def handle(held):
+    if held.name.startswith("slow"):
+        held.lost.wait()
+    raise GiveUp(f"{held.name}: {held.payload} in epoch {len(held.name)}")
+
+add("card/ada", "card/grace", payload="card declined")
+add("customer/ada", "customer/grace", payload="no such customer")
+work(handle)
+add("slow/ada", "slow/grace")
+work(handle, attempts=1, limit=0.1)
+"""
 
 
 class SentryGuideTest(CommandTest):
-    def test_only_jobs_that_need_an_operator_are_reported_with_their_tracebacks(self):
-        source = PRINT_EVENTS + RECIPE + RUN_JOBS
+    def report(self, program):
+        """Return the events that a program sends, and its standard error."""
+        source = PRINT_EVENTS + RECIPE + program
         exit_status, stdout, stderr = self.leases("-c", source, program=(sys.executable,))
         self.assertEqual(exit_status, 0, stderr)
-        expected = ["given_up ValueError True", "unknown EffectUnknown True"]
-        self.assertCountEqual(stdout.splitlines(), expected, stderr)
+        return [json.loads(line) for line in stdout.splitlines()], stderr
+
+    def test_only_jobs_that_need_an_operator_are_reported_with_their_tracebacks(self):
+        events, stderr = self.report(RUN_JOBS)
+        reported = []
+        for event in events:
+            (error,) = event["exception"]["values"]
+            self.assertIn("handle", [frame["function"] for frame in error["stacktrace"]["frames"]])
+            self.assertNotIn("fingerprint", event)
+            reported.append((event["extra"]["lease_event"], error["type"]))
+        self.assertCountEqual(reported, [("given_up", "ValueError"), ("unknown", "EffectUnknown")])
         self.assertIn("'retried' failed", stderr)  # the other warnings are still printed
+
+    def test_records_without_a_traceback_are_grouped_by_cause(self):
+        events, _ = self.report(FAIL_WITHOUT_TRACEBACKS)
+        groups = {}
+        for event in events:
+            groups.setdefault(tuple(event["fingerprint"]), set()).add(event["extra"]["lease_name"])
+        expected = [{f"{cause}/ada", f"{cause}/grace"} for cause in ("card", "customer", "slow")]
+        self.assertCountEqual(groups.values(), expected)
+
+    def test_other_events_keep_their_grouping(self):
+        events, _ = self.report("sentry_sdk.capture_message('a'); logging.error('b')")
+        self.assertEqual(["fingerprint" in event for event in events], [False, False])
