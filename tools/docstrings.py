@@ -7,6 +7,8 @@ from collections.abc import Container, Iterator
 
 import griffe
 
+from leasekit.coroutines import DEFAULT_CONCURRENCY
+from leasekit.jobs.schema import DEFAULT_QUEUE
 from tools.entries import Entry, Row, Section
 
 MAX_SIGNATURE_WIDTH = 88
@@ -17,6 +19,8 @@ PUBLIC_SPELLINGS = {
     "AsyncHook": "Callable[[Held], AbstractContextManager | AbstractAsyncContextManager]",
     "Handler": "Callable[[Held], object]",
     "Hook": "Callable[[Held], AbstractContextManager]",
+    "DEFAULT_CONCURRENCY": repr(DEFAULT_CONCURRENCY),
+    "DEFAULT_QUEUE": repr(DEFAULT_QUEUE),
     "DEFAULT_TIMEOUT_SECONDS": "5.0",
     "_OMITTED": "...",
     "_Block": "AbstractContextManager[psycopg.Connection]",

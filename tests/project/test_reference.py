@@ -109,6 +109,12 @@ class ReferenceTest(CommandTest):
         ((version,),) = self.query("SELECT version FROM leases_schema")
         self.assertIn(f"currently {version}.", read_page("reference/schemas.md"))
 
+    def test_signatures_show_the_values_of_their_defaults(self):
+        pages = ROOT.glob("docs/reference/*.md")
+        signatures = "".join(block for page in pages for block in code_blocks(page, "python"))
+        self.assertIn("queue: str = 'default'", signatures)
+        self.assertEqual(re.findall(r" = ([A-Z_]+)[,)]", signatures), [])
+
     def test_every_state_and_json_key_is_defined(self):
         def fail(key):
             raise TimeoutError

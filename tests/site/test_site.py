@@ -9,6 +9,7 @@ from pathlib import PurePosixPath
 
 from playwright.sync_api import expect
 
+import leases
 from tests.browser.base import PHONE, ROOT, TIMEOUT_MS, BrowserTestCase, play
 
 expect.set_options(timeout=TIMEOUT_MS)
@@ -57,6 +58,18 @@ class SiteTest(BrowserTestCase):
         results = self.search("database is locked")
         expect(results.nth(0)).to_contain_text("The database is locked")
         expect(results.nth(1)).to_have_text("Troubleshooting")
+
+    def test_search_finds_the_terms_of_other_queues(self):
+        guide = (ROOT / "docs/guides/queue.md").read_text("utf-8")
+        terms = re.findall(r"(?m)^\| \*\*(.+?)\*\*", guide)
+        self.assertIn("Dead letter queue", terms)
+        for term in terms:
+            with self.subTest(term):
+                self.page.goto("")
+                expect(self.search(term).filter(has_text="The job queue").first).to_be_visible()
+
+    def test_sidebar_shows_the_version(self):
+        expect(self.page.locator(".sidebar-brand")).to_have_text(f"leases {leases.__version__}")
 
     def test_sidebar_has_the_order_of_the_index(self):
         """The index can mention a page before it lists it."""

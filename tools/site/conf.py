@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,11 +12,15 @@ from sphinx.application import Sphinx
 from sphinx.highlighting import PygmentsBridge
 from sphinx.util.docutils import SphinxDirective
 
+ROOT = Path(__file__).parents[2]
+PRINT_VERSION = sys.executable, "-B", "-c", "import leases; print(leases.__version__)"
 DEMO = "docs/schedules.html"
 RENDER_DIAGRAM = "npx", "--yes", "mermaid@13.0.0", "render", "--format", "svg"
 PAGE_DIRECTORIES = "benchmarks", "docs", "examples", "experiment", "tests", "tools"
 
-project = html_title = "leases"
+project = "leases"
+release = subprocess.check_output(PRINT_VERSION, cwd=ROOT, text=True).strip()
+html_title = f"{project} {release}"
 extensions = ["myst_parser", "sphinx_external_toc", "sphinx_copybutton"]
 include_patterns = ["README.md", *(f"{directory}/**.md" for directory in PAGE_DIRECTORIES)]
 external_toc_path = "tools/site/contents.yml"
