@@ -35,4 +35,4 @@ def confirm(held: Held) -> None:
         if sql.record_once(connection, held, "invoice"):
             Invoice.objects.create(order=order)
     message = EmailMessage(f"Order {order.pk}", "Thanks!", to=[order.email])
-    held.effect("mail", lambda key: send(message))
+    held.effect("mail", lambda key: send(message, key))

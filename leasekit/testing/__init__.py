@@ -157,6 +157,9 @@ def reset(db: str | os.PathLike[str] | Database) -> None:
     again. Any remaining holder loses its lease. Epochs, fences and the history stay. A database
     that does not exist is not created.
 
+    Check that `db` names the test's database. pytest-django switches to that only if a selected
+    test uses it, so an autouse fixture can empty the real queue.
+
     Args:
         db: Database path, URL or handle. There is no default, because `LEASES_DB` may name a real
             queue. A handle's connections are closed, so that the test runner can drop the database.

@@ -8,13 +8,46 @@ import psycopg
 
 from leasekit import add, status
 from tests.integration.support.django_project import DjangoProjectMixin
-from tests.integration.support.mail import OUTCOMES
 from tests.project.documentation import ExampleTest, requires_leasekit_sql
 from tests.support.commands import ROOT
 from tools.servers.network import free_ports
 
 MAIN_PART, SQLITE_PART = (ROOT / "docs/guides/django.md").read_text("utf-8").split("## Use SQLite")
 STEPS = re.findall(r"(?s)(.*?)```(\w+)\n(.*?)```", MAIN_PART)
+
+PYTEST_TESTS = """
+import pytest
+from django.core import mail
+from leasekit import work
+from shop.jobs import confirm
+
+@pytest.mark.parametrize("run", range(2))
+def test_order(client, queue, run):
+    client.post("/orders", {"email": "ada@example.com"})
+    assert (work(confirm, db=queue, attempts=1), len(mail.outbox)) == ([], 1)
+
+@pytest.mark.django_db(databases=[])
+def test_real_database(queue):
+    pass
+"""
+EXISTING_TEST = """
+from django.core import mail
+from django.test import TestCase
+from shop.jobs import confirm
+from shop.testing import running_jobs
+
+class OrderTest(TestCase):
+    def test_email(self):
+        with running_jobs(confirm):
+            self.client.post("/orders", {"email": "ada@example.com"})
+        self.assertEqual(len(mail.outbox), 1)
+"""
+PYTEST = "-m", "pytest", "--ds", "mysite.settings", "--no-migrations"
+PRINT_CHECKPOINTS = """
+from django.db import connections
+for each in connections.all():
+    print(*each.cursor().execute("PRAGMA wal_autocheckpoint").fetchone())
+"""
 
 
 class GuideTestCase(ExampleTest):
@@ -41,6 +74,18 @@ class GuideTestCase(ExampleTest):
         self.assertRegex(output, r"Ran 2 tests in \S+\n\nOK")
         self.assertEqual(status(db=self.db).jobs[0].attempts, 0)
 
+    def check_test_recipes(self, db):
+        """Run the recipes for pytest and `TestCase`, and check that they spare the real queue."""
+        (self.folder / "test_shop.py").write_text(PYTEST_TESTS, "utf-8")
+        (self.folder / "test_existing.py").write_text(EXISTING_TEST, "utf-8")
+        self.assertIn("3 passed", self.python(*PYTEST, "-k", "test_order or test_email"))
+        self.assertIn("1 error", self.python(*PYTEST, "-k", "test_real_database"))
+        self.assertEqual(status("confirm/1", db=db).jobs[0].state, "done")
+
+    def python(self, *arguments):
+        _, stdout, stderr = self.leases(*arguments, program=(sys.executable,))
+        return stdout + stderr
+
     def append(self, path, text):
         path.write_text(path.read_text("utf-8") + text, "utf-8")
 
@@ -57,10 +102,19 @@ class PostgresTest(DjangoProjectMixin, GuideTestCase):
         project = (sys.executable, "manage.py")
         self.check_email_outcomes(project, "shop", "shop.jobs")
         self.check_url(project, "shop")
-        self.manage(project, "migrate", "shop", "zero")
+        self.check_test_recipes(self.url)
+
+    def test_search_path_with_several_schemas(self):
+        (remedy,) = re.findall(r'`(query\["options"\] .*?)`', MAIN_PART)
         with psycopg.connect(self.url) as connection:
-            steps = connection.execute("SELECT count(*) FROM leases_operation").fetchone()
-        self.assertEqual(steps, (1 + len(OUTCOMES),))  # the reversal has kept them
+            connection.execute("CREATE SCHEMA shop")
+
+        def save(path, block):
+            options = '"OPTIONS": {"options": "-c search_path=shop,public"}, "ENGINE"'
+            block = block.replace('"ENGINE"', options)
+            self.save(path, block.replace('    return "post', f'    {remedy}\n    return "post'))
+
+        self.follow_guide(save)
 
 
 @requires_leasekit_sql
@@ -76,8 +130,13 @@ class SQLiteTest(GuideTestCase):
         elif path.name == "jobs.py":
             atomic_block = r"    with transaction.atomic\(\):\n(        .*\n)+"
             path.write_text(re.sub(atomic_block, textwrap.indent(write, "    "), block), "utf-8")
-        elif path.parent.name != "migrations":
+        else:
             path.write_text(block, "utf-8")
 
     def test_project(self):
         self.follow_guide(self.save)
+        self.check_test_recipes(self.folder / "db.sqlite3")
+        other = 'DATABASES["other"] = DATABASES["default"] | {"NAME": "other.sqlite3"}\n'
+        self.append(self.folder / "mysite/settings.py", other)
+        shell = "manage.py", "shell", "-v", "0", "-c"
+        self.assertEqual(self.python(*shell, PRINT_CHECKPOINTS).split(), ["0", "1000"])

@@ -52,6 +52,11 @@ work(handle)
 add("slow/ada", "slow/grace")
 work(handle, attempts=1, limit=0.1)
 """
+OTHER_EVENTS = """
+sentry_sdk.capture_message("a message")
+logging.getLogger("shop").addHandler(EventHandler())
+logging.getLogger("shop").warning("a record")
+"""
 
 
 class SentryGuideTest(CommandTest):
@@ -82,5 +87,5 @@ class SentryGuideTest(CommandTest):
         self.assertCountEqual(groups.values(), expected)
 
     def test_other_events_keep_their_grouping(self):
-        events, _ = self.report("sentry_sdk.capture_message('a'); logging.error('b')")
+        events, _ = self.report(OTHER_EVENTS)
         self.assertEqual(["fingerprint" in event for event in events], [False, False])

@@ -24,7 +24,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from leasekit import Cancelled, LeaseLost, add, cancel, forget, hold
 from leasekit.sql import create_tables, fence, prune, seal
-from tests.project.documentation import blocks_by_heading, code_blocks
+from tests.project.documentation import blocks_by_heading
 from tests.support.commands import ROOT, TIMEOUT_SECONDS, CommandTest
 from tools import servers
 
@@ -223,8 +223,8 @@ class SQLGuideTest(CommandTest):
                 self.check_import(partial(store_payments, url), reader)
 
     def test_django_with_the_documented_migration(self):
-        blocks = code_blocks("docs/guides/django.md", "python")
-        (migration,) = (block for block in blocks if "RunSQL" in block)
+        (link,) = re.findall(r"\]\((\S+_fence\.py)\)", (ROOT / PAGE).read_text("utf-8"))
+        migration = (ROOT / PAGE).parent.joinpath(link).read_text("utf-8")
         for name, source in {
             "shop/__init__.py": "",
             "shop/models.py": DJANGO_MODELS,

@@ -68,6 +68,8 @@ class DjangoProjectMixin(unittest.TestCase):
         self.manage(project, "shell", "-c", source)
         states = {job.name: job.state for job in status(*OUTCOMES, db=self.url).jobs}
         self.assertEqual(states, {name: state for name, (_, state) in OUTCOMES.items()})
+        (effect,) = status("last reply lost", db=self.url).jobs[0].effects
+        self.assertIn(f"Message-ID: <{effect.key}@".encode(), b"".join(mail.messages))
 
     def check_url(self, project, package):
         """Assert that libpq reads the connection's settings from the queue's URL."""
