@@ -65,8 +65,9 @@ class SiteTest(BrowserTestCase):
         self.assertIn("Dead letter queue", terms)
         for term in terms:
             with self.subTest(term):
-                self.page.goto("")
-                expect(self.search(term).filter(has_text="The job queue").first).to_be_visible()
+                self.page.goto(f"search.html?q={term}")
+                results = self.page.locator(".search a", has_text="The job queue")
+                expect(results.first).to_be_visible()
 
     def test_sidebar_shows_the_version(self):
         expect(self.page.locator(".sidebar-brand")).to_have_text(f"leases {leases.__version__}")
@@ -82,9 +83,12 @@ class SiteTest(BrowserTestCase):
         sidebar = [link.get_attribute("href") for link in self.page.locator(".toctree-l1 a").all()]
         self.assertEqual([page for page in sidebar if page in listed], listed)
 
-    def test_state_diagram_is_drawn(self):
+    def test_state_diagram_is_legible(self):
         self.follow("Job states and outcomes")
-        expect(self.page.locator(".diagram svg").get_by_text("backoff elapsed")).to_be_visible()
+        label = self.page.locator(".diagram svg").get_by_text("backoff elapsed")
+        expect(label).to_be_visible()
+        size = "label => parseFloat(getComputedStyle(label).fontSize) * label.getScreenCTM().a"
+        self.assertGreaterEqual(label.evaluate(size), 11)
 
     def test_demo_opens_as_a_page(self):
         self.follow("interactive demo")
