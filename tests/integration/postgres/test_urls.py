@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
+import re
 import unittest
 from contextlib import ExitStack, closing
 from datetime import timedelta
@@ -14,6 +15,7 @@ from urllib.parse import quote
 
 import psycopg
 from psycopg import sql
+from sqlalchemy import create_engine
 
 import leasekit
 from leasekit import coroutines
@@ -23,7 +25,7 @@ from leasekit.postgres import LeaseTable
 from leasekit.postgres.driver import Refused, Unanswered, parse
 from leasekit.postgres.urls import to_libpq
 from leases import LeasesError
-from tests.support.commands import CommandTest
+from tests.support.commands import ROOT, CommandTest
 from tools import servers
 
 SECRET = "s3cret"
@@ -124,6 +126,14 @@ class PasswordTest(CommandTest):
             self.assertEqual(asyncio.run(hold_async(url)), held.epoch + 1)
             with LeaseTable("public", server=url, timeout=timedelta(seconds=20)) as table:
                 self.assertEqual(table.get("job").epoch, held.epoch + 1)
+
+    def test_documented_url_of_a_sqlalchemy_engine_authenticates(self):
+        guide = (ROOT / "docs/guides/applications.md").read_text("utf-8")
+        (call,) = re.findall(r"`(connect\(engine.*?)`", guide)
+        engine = create_engine(f"postgresql+psycopg://app:{ENCODED}@{self.location}")
+        with closing(eval(call, {"connect": leasekit.connect, "engine": engine})) as db:
+            with leasekit.hold("engine", db=db) as held:
+                self.assertEqual(held.epoch, 1)
 
     def test_wrong_password_neither_shares_a_connection_nor_appears_in_errors(self):
         wrong = self.url.replace(ENCODED, SECRET)
