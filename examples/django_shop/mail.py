@@ -15,13 +15,8 @@ REFUSALS = (
 )
 
 
-def send(message: mail.EmailMessage, key: str | None = None) -> int:
-    """Send a message, and return 1. Raise `NotPerformed` only if it has certainly not gone out.
-
-    An effect's `key` becomes the Message-ID, by which a person can find it in the server's log.
-    """
-    if key is not None:
-        message.extra_headers["Message-ID"] = f"<{key}@example.com>"
+def send(message: mail.EmailMessage) -> int:
+    """Send a message, and return 1. Raise `NotPerformed` only if it has certainly not gone out."""
     # Django 6.1 has added `mailers`.
     mailer = mail.mailers.default if hasattr(mail, "mailers") else mail.get_connection()
     try:

@@ -1,6 +1,6 @@
 """Add a job with each order, and run it: one invoice and one email, however often it is retried."""
 
-from django.core.mail import EmailMessage
+from django.core.mail import DNS_NAME, EmailMessage
 from django.db import connection, models, transaction
 
 from leasekit import Held, sql
@@ -35,4 +35,9 @@ def confirm(held: Held) -> None:
         if sql.record_once(connection, held, "invoice"):
             Invoice.objects.create(order=order)
     message = EmailMessage(f"Order {order.pk}", "Thanks!", to=[order.email])
-    held.effect("mail", lambda key: send(message, key))
+
+    def send_confirmation(key: str) -> int:
+        message.extra_headers["Message-ID"] = f"<{key}@{DNS_NAME}>"  # to find it in a server's log
+        return send(message)
+
+    held.effect("mail", send_confirmation)

@@ -56,6 +56,22 @@ def requires_unexpired_lease(is_current, stored, caller):
     return is_current(stored, caller) and lease.epoch == caller.epoch and lease.deadline > NOW
 
 
+# ---- A step that is done or has an open call gets no new intent
+
+
+def ignores_state(state):
+    """Return a `begin` that treats another call's row in that state as cleared."""
+
+    @_replaces(transitions, "begin")
+    def mutant(begin, stored, now, *, call):
+        effect = stored.effect
+        if effect and effect.state == state and not effect.is_open_intent_of(call):
+            stored = stored._replace(effect=effect._replace(state="cleared"))
+        return begin(stored, now, call=call)
+
+    return mutant
+
+
 # ---- The first result stands
 
 

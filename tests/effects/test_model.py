@@ -148,6 +148,12 @@ class EffectModelControlTest(unittest.TestCase):
         self.find(PAUSES, mutants.requires_unexpired_lease, Violation.CURRENT_REFUSED)
 
     @slow
+    def test_new_intent_for_an_open_or_done_step_causes_a_duplicate(self):
+        for state in "open", "done":
+            with self.subTest(state):
+                self.find(TAKEOVERS, mutants.ignores_state(state))
+
+    @slow
     def test_second_receipt_must_not_replace_the_first(self):
         self.find(REPEAT, mutants.last_result_stands, Violation.RESULT_CHANGED)
 

@@ -173,7 +173,7 @@ class DocumentedCommandsTest(unittest.TestCase):
         uwsgi_options = {"--lazy-apps"}
         git_options = {"--force-with-lease"}
         docker_options = {"--rm"}
-        django_options = {"--no-migrations", "--parallel"}
+        django_options = {"--ds", "--no-migrations", "--parallel"}
         known = etcd_options | ci_options | uwsgi_options | git_options | docker_options
         known = known.union(django_options, *map(options, programs))
         for path, text in pages():

@@ -32,17 +32,26 @@ def test_real_database(queue):
 """
 EXISTING_TEST = """
 from django.core import mail
+from django.db import connection
 from django.test import TestCase
+from leasekit import sql
 from shop.jobs import confirm
+from shop.models import Order
 from shop.testing import running_jobs
 
 class OrderTest(TestCase):
     def test_email(self):
         with running_jobs(confirm):
             self.client.post("/orders", {"email": "ada@example.com"})
+            order = Order.objects.get()
+            sql.add(connection, f"confirm/{order.pk}", payload=order.pk)  # adds no second job
         self.assertEqual(len(mail.outbox), 1)
 """
 PYTEST = "-m", "pytest", "--ds", "mysite.settings", "--no-migrations"
+OTHER_DATABASES = """
+DATABASES["same file"] = DATABASES["default"].copy()
+DATABASES["other file"] = DATABASES["default"] | {"NAME": "other.sqlite3"}
+"""
 PRINT_CHECKPOINTS = """
 from django.db import connections
 for each in connections.all():
@@ -136,7 +145,6 @@ class SQLiteTest(GuideTestCase):
     def test_project(self):
         self.follow_guide(self.save)
         self.check_test_recipes(self.folder / "db.sqlite3")
-        other = 'DATABASES["other"] = DATABASES["default"] | {"NAME": "other.sqlite3"}\n'
-        self.append(self.folder / "mysite/settings.py", other)
+        self.append(self.folder / "mysite/settings.py", OTHER_DATABASES)
         shell = "manage.py", "shell", "-v", "0", "-c"
-        self.assertEqual(self.python(*shell, PRINT_CHECKPOINTS).split(), ["0", "1000"])
+        self.assertEqual(self.python(*shell, PRINT_CHECKPOINTS).split(), ["0", "0", "1000"])

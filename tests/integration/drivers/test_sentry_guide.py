@@ -39,14 +39,15 @@ add("given up", "retried", "unknown")
 work(handle, attempts=2)
 """
 FAIL_WITHOUT_TRACEBACKS = """
+from uuid import uuid4
 from leasekit import GiveUp, add, work
 
 def handle(held):
     if held.name.startswith("slow"):
         held.lost.wait()
-    raise GiveUp(f"{held.name}: {held.payload} in epoch {len(held.name)}")
+    raise GiveUp(f"{held.name}: {held.payload} for {held.name}@example.com, order {uuid4()}")
 
-add("card/ada", "card/grace", payload="card declined")
+add("de", "en", payload="card declined")
 add("customer/ada", "customer/grace", payload="no such customer")
 work(handle)
 add("slow/ada", "slow/grace")
@@ -83,7 +84,7 @@ class SentryGuideTest(CommandTest):
         groups = {}
         for event in events:
             groups.setdefault(tuple(event["fingerprint"]), set()).add(event["extra"]["lease_name"])
-        expected = [{f"{cause}/ada", f"{cause}/grace"} for cause in ("card", "customer", "slow")]
+        expected = [{"de", "en"}, {"customer/ada", "customer/grace"}, {"slow/ada", "slow/grace"}]
         self.assertCountEqual(groups.values(), expected)
 
     def test_other_events_keep_their_grouping(self):
