@@ -6,9 +6,12 @@ python3 -m unittest tests.integration.drivers.test_django_example
 import re
 import sys
 
+import psycopg
+
 from leasekit import result, status
 from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.django_project import DjangoProjectMixin
+from tests.integration.support.mail import OUTCOMES
 from tests.support.commands import ROOT, TIMEOUT_SECONDS, CommandTest
 
 PROJECT = sys.executable, "-B", str(ROOT / "examples/django_shop/manage.py")
@@ -90,6 +93,10 @@ class DjangoProjectTest(DjangoProjectMixin, CommandTest):
         self.manage(PROJECT, "migrate")
         self.check_email_outcomes(PROJECT, "django_shop.project", "django_shop.models")
         self.check_url(PROJECT, "django_shop.project")
+        self.manage(PROJECT, "migrate", "django_shop", "zero")
+        with psycopg.connect(self.url) as connection:
+            steps = connection.execute("SELECT count(*) FROM leases_operation").fetchone()
+        self.assertEqual(steps, (len(OUTCOMES),))  # the reversal has kept them
 
     def test_worker_confirms_an_order_and_stops_on_sigterm(self):
         self.manage(PROJECT, "migrate")
