@@ -24,6 +24,7 @@ RELEASES = {
     "0.23.0": "14dab5e5",
     "0.24.0": "ba4710aa",
     "0.25.0": "3e18976d",
+    "0.26.0": "a3921eaa",
 }
 LATEST_RELEASE = list(RELEASES)[-1]
 # These versions were not released, but their formats of the queue must still migrate.
