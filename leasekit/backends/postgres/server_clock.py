@@ -42,7 +42,7 @@ class ServerClockLeases(LeaseOperations):
 
         A claim would then be stored without a reply, and its holder would take it for a takeover.
         """
-        if self._manager.server.has_standbys:
+        if self._manager.available().server.has_standbys:
             self._transact(lambda: None)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
@@ -64,10 +64,11 @@ class ServerClockLeases(LeaseOperations):
         queries: list[Statement] = [(GET_LEASE, {"resource": resource}), (COMMIT, {})]
         with self._translate_errors():
             self._check_usable()
+            manager = self._manager.available()
             try:  # in one round trip, because `fence` calls this for each transaction
-                (rows,) = self._manager.begin(BEGIN, self._timeout_seconds, queries)
+                (rows,) = manager.begin(BEGIN, self._timeout_seconds, queries)
             finally:
-                self._manager.rollback()
+                manager.rollback()
         return self._to_local(LeaseRow(*rows[0])) if rows else None
 
     def rows(self) -> Iterator[LeaseRow]:
