@@ -39,6 +39,8 @@ async def add(
 ) -> int:
     """Add jobs in the current transaction, so that they exist if and only if it commits.
 
+    Run nothing else on the connection until the call returns.
+
     Args:
         connection: A connection or session of the database that has the queue.
         *names: Job names.
