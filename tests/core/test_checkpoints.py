@@ -64,6 +64,14 @@ class CheckpointTest(MultiprocessTestCase):
         self.fill(sink, 12)
         self.assertLess(self.wal_size(), 2 * 4096 * leases.CHECKPOINT_FRAMES)
 
+    def test_checkpoint_is_skipped_if_an_inner_call_has_released_the_write_lock(self):
+        sink = self.sink()
+        with self.record_checkpoints(partial(sink.get, "r")) as checkpoints:
+            self.fill(sink, 0)
+        self.assertEqual(checkpoints.call_count, 1)
+        self.assertLess(self.path.stat().st_size, 400_000)
+        self.assertEqual(len(self.stored_sink_rows()), 12)
+
     def test_failure_to_read_the_wal_size_commits_nothing(self):
         table = self.table()
         with mock.patch.object(os, "pread", side_effect=OSError(errno.EIO, "I/O error")):

@@ -1,4 +1,4 @@
-"""Signals in a process that gevent has patched. `.ci/run gevent` installs gevent."""
+"""Signals and greenlets in a process that gevent has patched. `.ci/run gevent` installs gevent."""
 
 import os
 import sys
@@ -38,6 +38,28 @@ add("a")
 worker = gevent.spawn(work, handler, attempts=1)
 worker.join()
 """
+# With a rollback journal, a commit waits for the reader, and the second write begins meanwhile.
+SHARED_SINK = """
+import sqlite3
+from leases import FencedSink
+FencedSink("sink.db").close()
+reader = sqlite3.connect("sink.db")
+reader.executescript("PRAGMA journal_mode = DELETE")
+sink = FencedSink("sink.db")
+def write(name):
+    try:
+        return sink.write(name, 1, "v") == "written"
+    except sqlite3.Error:
+        return False
+for number in range(20):
+    reader.executescript("BEGIN; SELECT * FROM sink")
+    writers = {name: gevent.spawn(write, name) for name in (f"a{number}", f"b{number}")}
+    gevent.sleep(0.005)
+    reader.rollback()
+    gevent.joinall(list(writers.values()), raise_error=True)
+    for name, writer in writers.items():
+        assert writer.value == bool(sink.get(name)), name
+"""
 
 
 @unittest.skipUnless(os.name == "posix" and find_spec("gevent"), "it requires gevent and POSIX")
@@ -49,6 +71,9 @@ class GeventTest(CommandTest):
 
     def test_concurrent_holds_block_no_signal(self):
         self.assertEqual(self.run_program(CONCURRENT_HOLDS), (7, "0\n", ""))
+
+    def test_greenlet_is_told_whether_its_own_write_is_stored(self):
+        self.assertEqual(self.run_program(SHARED_SINK), (0, "", ""))
 
     def test_killing_the_greenlet_is_not_an_attempt(self):
         self.assertEqual(self.run_program(KILLED_WORKER), (0, "", ""))

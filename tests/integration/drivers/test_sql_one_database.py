@@ -1,5 +1,6 @@
 """Test `fence` when the application and the leases share a database, and so may share a pool."""
 
+import asyncio
 import os
 import threading
 import time
@@ -15,7 +16,7 @@ from leasekit.backends.retry import is_transient
 from leasekit.backends.shared_session import SharedSession
 from leasekit.errors import SchemaTooNew, ServerError
 from leasekit.holds.held import gate_of
-from leasekit.sql import fence, record_once
+from leasekit.sql import coroutines, fence, record_once
 from tests.integration.drivers import test_sql_drivers, test_sql_postgres
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.integration.support.backend import PostgresMixin
@@ -151,6 +152,32 @@ class AsyncpgTest(OneConnectionMixin, PostgresMixin, test_sql_drivers.AsyncSessi
 
 class DjangoTest(OneConnectionMixin, PostgresMixin, test_sql_drivers.DjangoOnPostgresTest):
     pass
+
+
+class ConcurrentFencesTest(PostgresMixin, PostgresApplicationMixin, SqlTestCase):
+    def fence_at_once(self, *holders):
+        """Fence one transaction for all holders, and record the same step for each."""
+
+        async def main():
+            connection = await psycopg.AsyncConnection.connect(options=self.options)
+            async with connection:
+                await asyncio.gather(*(coroutines.fence(connection, held) for held in holders))
+                return [await coroutines.record_once(connection, held, "step") for held in holders]
+
+        return asyncio.run(main())
+
+    def test_stale_holder_is_not_admitted_with_the_confirmation_of_another(self):
+        with self.losing_hold("a", once=True) as stale, self.hold("b", once=True) as current:
+            cancel("a")
+            self.assertRaises(Cancelled, self.fence_at_once, stale, current)
+
+    def test_each_holder_gets_its_own_generation_without_a_second_connection(self):
+        add("first")
+        with self.hold("a", once=True) as held:
+            self.app.write_once(held, "step")
+        forget("a")
+        with self.hold("a", once=True) as a, self.hold("b", once=True) as b, no_second_connection():
+            self.assertEqual(self.fence_at_once(a, b), [True, True])
 
 
 class CopiedDatabaseTest(PostgresMixin, PostgresApplicationMixin, SqlTestCase):

@@ -1,0 +1,295 @@
+"""A signal handler, a finalizer or a greenlet uses a connection during another call on it."""
+
+import gc
+import itertools
+import sqlite3
+import struct
+import sys
+from contextlib import suppress
+from functools import partial
+from unittest import mock
+
+import leases
+from leases import Fenced, FencedSink, Lease, LeaseTable, take_over
+from tests.core.helpers import multithreaded, on_platform, requires_linux
+from tests.support.core import DatabaseTest, FakeTime, patch_time
+from tests.support.inner_calls import call_at_each_point
+from tests.support.slow import slow
+
+CURRENT = Lease("r", "B", epoch=2, deadline=20)
+OTHER = Lease("other", "A", epoch=1, deadline=20)
+RESET = """
+BEGIN IMMEDIATE;
+DELETE FROM work; DELETE FROM lease; DELETE FROM sink;
+INSERT INTO lease VALUES ('r', 'B', 2, 20, NULL), ('other', 'A', 1, 20, NULL);
+INSERT INTO sink VALUES ('r', 2, 2, 0, 'new');
+COMMIT
+"""
+READ_OUTER_ROWS = (
+    "SELECT * FROM work",
+    "SELECT * FROM lease WHERE resource IN ('r', 'new')",
+    "SELECT * FROM sink WHERE resource IN ('r', 'new')",
+)
+# Once Python has cached this statement, it runs even without a transaction.
+INSERT_WORK = "WITH one AS (SELECT 1) INSERT INTO work SELECT * FROM one"
+
+
+class SyncWatcher(sqlite3.Connection):
+    """Counts the commits that store more than a renewal without a sync."""
+
+    unsynced_commits = 0
+    _syncs = True
+    _needs_sync = False
+
+    def __init__(self, *arguments, **options):
+        super().__init__(*arguments, **options)
+        super().set_trace_callback(self._observe)
+
+    def set_trace_callback(self, callback):
+        """Keep observing after a block."""
+
+    def _observe(self, sql):
+        sql = sql.strip()
+        if sql.startswith("PRAGMA synchronous"):
+            self._syncs = "NORMAL" not in sql
+        elif sql.startswith(("INSERT", "UPDATE", "WITH")):
+            self._needs_sync |= "max(deadline" not in sql
+        elif sql.startswith(("COMMIT", "ROLLBACK")):
+            self.unsynced_commits += "COMMIT" in sql and self._needs_sync and not self._syncs
+            self._needs_sync = False
+
+
+@slow
+class SweepTest(DatabaseTest):
+    """Makes a second call at each point of a first one, in a process with one thread."""
+
+    journal_mode = "WAL"
+
+    def setUp(self):
+        super().setUp()
+        self.enter(mock.patch("threading.active_count", lambda: 1))  # whatever other tests left
+        with LeaseTable(self.path) as table, FencedSink(table).together() as connection:
+            connection.execute("CREATE TABLE work (id)")
+        self.observer = self.connect()
+        self.observer.execute(f"PRAGMA journal_mode = {self.journal_mode}")
+        self.observer.execute("PRAGMA synchronous = OFF")
+        gc.collect()  # or the finalizer of another test's table could add points
+
+    def open(self):
+        with mock.patch("sqlite3.connect", partial(sqlite3.connect, factory=SyncWatcher)):
+            self.leases = self.table(timeout=0)
+        self.fenced = FencedSink(self.leases)
+        with self.leases.together() as self.connection:
+            pass
+
+    def reset(self):
+        self.observer.executescript(RESET)
+
+    def outer_rows(self):
+        return [self.observer.execute(query).fetchall() for query in READ_OUTER_ROWS]
+
+    def assert_unlocked(self, place):
+        try:
+            self.observer.executescript("BEGIN IMMEDIATE; ROLLBACK")
+        except sqlite3.OperationalError:
+            self.fail(f"the write lock was kept after {place}")
+
+    # ---- The interrupted calls
+
+    def read(self):
+        return self.fenced.get("r")
+
+    def claim(self):
+        return self.leases.claim("new", "A", now=10, ttl=10)
+
+    def renew_and_write(self):
+        """Change the durability in both directions. Only the write changes the rows."""
+        self.leases.renew(CURRENT, now=10, ttl=1)
+        return self.fenced.write("r", 2, "newer", seq=1)
+
+    def insert_and_complete(self):
+        with self.leases.together() as connection:
+            connection.execute(INSERT_WORK)
+            return self.leases.complete(CURRENT, "done", now=10)
+
+    def insert_as_stale_holder(self):
+        with suppress(Fenced), self.fenced.transaction("r", 1) as connection:
+            connection.execute(INSERT_WORK)
+
+    # ---- The inner calls. Each returns a query that finds its change.
+
+    def inner_read(self):
+        self.assertEqual(self.leases.get("other").epoch, 1)
+        return "SELECT 1"
+
+    def inner_renewal(self):
+        self.assertEqual(self.leases.renew(OTHER, now=10, ttl=20).deadline, 30)
+        return "SELECT 1 FROM lease WHERE deadline = 30"
+
+    def inner_block(self):
+        self.assertIsNotNone(take_over(self.leases, self.fenced, "inner", "A", now=10, ttl=10))
+        return "SELECT 1 FROM lease JOIN sink USING (resource) WHERE resource = 'inner'"
+
+    def inner_refusal(self):
+        self.assertIs(self.leases.release(OTHER, now=20), False)
+        return "SELECT 1"
+
+    def check_each_point(self, outer, *inner_calls):
+        self.open()
+        self.reset()
+        before, answer, after = self.outer_rows(), outer(), self.outer_rows()
+        for inner in inner_calls or (self.inner_read, self.inner_renewal, self.inner_block):
+            for outcomes in call_at_each_point(outer, inner, prepare=self.reset):
+                self.assertIsNotNone(self.leases.get("r"))  # the next call frees any lock
+                self.assert_unlocked(outcomes.place)
+                self.assertEqual(self.connection.unsynced_commits, 0, outcomes)
+                if isinstance(outcomes.outer, sqlite3.Error):
+                    self.assertIn(self.outer_rows(), (before, after), outcomes)
+                else:
+                    self.assertEqual((outcomes.outer, self.outer_rows()), (answer, after), outcomes)
+                if isinstance(outcomes.inner, sqlite3.Error):
+                    continue
+                self.assertIsInstance(outcomes.inner, str, outcomes)
+                if outer != self.insert_as_stale_holder:  # whose rollback can include the change
+                    self.assertTrue(self.observer.execute(outcomes.inner).fetchall(), outcomes)
+
+    def test_read(self):
+        self.check_each_point(self.read)
+
+    def test_claim(self):
+        self.check_each_point(self.claim)
+
+    def test_write_after_a_renewal(self):
+        self.check_each_point(self.renew_and_write)
+
+    def test_block(self):
+        self.check_each_point(self.insert_and_complete, self.inner_block, self.inner_refusal)
+
+    def test_block_of_a_stale_holder(self):
+        self.check_each_point(self.insert_as_stale_holder, self.inner_renewal)
+
+    def test_release_succeeds_at_each_point_of_a_read(self):
+        def release():
+            self.reset()  # a commit, after which an older snapshot cannot write
+            return self.leases.release(OTHER, now=10)
+
+        self.open()
+        for outcomes in call_at_each_point(self.read, release):
+            self.assertIs(outcomes.inner, True, outcomes)
+
+    def test_write_that_times_out_does_not_make_the_next_one_skip_its_sync(self):
+        def renew_and_lock():
+            self.inner_renewal()
+            self.observer.execute("BEGIN IMMEDIATE")
+
+        def prepare():
+            self.reset()
+            self.inner_renewal()
+
+        self.open()
+        for outcomes in call_at_each_point(self.claim, renew_and_lock, prepare=prepare):
+            self.observer.rollback()
+            self.assertIs(self.leases.release(OTHER, now=10), True)
+            self.assertEqual(self.connection.unsynced_commits, 0, outcomes)
+
+
+@slow
+@requires_linux
+class LockSweepTest(SweepTest):
+    """With a second thread and a rollback journal, each call takes all of the library's locks."""
+
+    journal_mode = "DELETE"
+    test_read = test_write_after_a_renewal = test_block_of_a_stale_holder = None
+    test_write_that_times_out_does_not_make_the_next_one_skip_its_sync = None
+
+    def setUp(self):
+        super().setUp()
+        self.enter(multithreaded())
+        self.file = self.enter(self.path.open("rb"))  # closing it earlier would drop POSIX locks
+
+    def assert_unlocked(self, place):
+        """Ask the kernel, because a connection does not notice its own process's POSIX locks."""
+        import fcntl
+
+        query = leases._flock(fcntl.F_WRLCK, leases.WHOLE_FILE)
+        conflict = fcntl.fcntl(self.file, leases.F_OFD_GETLK, query)
+        self.assertEqual(struct.unpack(leases.FLOCK_FORMAT, conflict)[0], fcntl.F_UNLCK, place)
+
+    def test_claim(self):
+        self.check_each_point(self.claim, self.inner_read, self.inner_renewal)
+
+    def test_block(self):
+        self.check_each_point(self.insert_and_complete, self.inner_read)
+
+    def test_claim_without_ofd_locks(self):
+        with on_platform("darwin"):
+            self.check_each_point(self.claim, self.inner_read)
+
+    def test_closing_keeps_no_lock(self):
+        def prepare():
+            self.reset()
+            self.leases = self.table(timeout=0)
+
+        self.table()  # keeps the library's descriptor open, with any lock that it has
+        for outcomes in call_at_each_point(self.claim, self.close, prepare=prepare):
+            self.assert_unlocked(outcomes.place)
+            self.assertIsNone(outcomes.inner, outcomes)
+            if not isinstance(outcomes.outer, sqlite3.Error):
+                self.assertIn((*outcomes.outer, None), self.stored(), outcomes)
+
+    def close(self):
+        self.leases.close()
+
+
+class InnerCallTest(DatabaseTest):
+    def test_repeated_calls_do_not_extend_a_wait(self):
+        def read():
+            self.assertLess(time.now, 1001, "the timeout has passed")
+            table.get("r")
+
+        table = self.table(timeout=0.5)
+        self.connect().execute("BEGIN IMMEDIATE")
+        with patch_time(FakeTime(read)) as time:
+            self.assertRaisesRegex(sqlite3.OperationalError, "locked", table.advance, "r", 1)
+
+    def test_closing_during_a_statement_is_refused(self):
+        def profile(frame, *_):
+            if frame.f_code.co_name == "_authorize":
+                sys.setprofile(previous_profile)
+                refusals.append(self.assertRaises(RuntimeError, table.close))
+
+        table, refusals, previous_profile = self.table(), [], sys.getprofile()
+        with table.together():  # installs the authorizer
+            pass
+        sys.setprofile(profile)
+        try:
+            self.assertIs(table.advance("r", 1), True)  # the interpreter would crash
+        finally:
+            sys.setprofile(previous_profile)
+        self.assertEqual(len(refusals), 1)
+
+    def test_sql_outside_a_block_is_never_committed(self):
+        def time_out(table):
+            rival.execute("BEGIN IMMEDIATE")
+            self.assertRaisesRegex(sqlite3.OperationalError, "locked", table.advance, "r", 1)
+            rival.rollback()
+
+        def write(table):
+            self.assertRaises(sqlite3.OperationalError, table.advance, "r", 1)
+
+        def renew(table):  # which first changes the durability
+            self.assertRaises(sqlite3.OperationalError, table.renew, lease, now=0, ttl=10)
+
+        lease = self.table().claim("r", "A", now=0, ttl=10)
+        rival = self.connect()
+        rival.execute("CREATE TABLE work (id)")
+        for earlier, later in itertools.product((LeaseTable.rows, time_out), (write, renew)):
+            with self.subTest(earlier=earlier.__name__, later=later.__name__):
+                table = self.table(timeout=0)
+                with table.together() as connection:
+                    pass
+                list(earlier(table) or ())
+                connection.execute("INSERT INTO work VALUES (1)")
+                later(table)
+                self.assertEqual(self.stored("SELECT * FROM work"), [])
+                self.assert_usable()

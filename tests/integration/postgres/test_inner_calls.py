@@ -1,0 +1,170 @@
+"""A signal handler, a finalizer or an asyncio task makes a call during another one."""
+
+import asyncio
+import itertools
+import os
+import signal
+import sqlite3
+import warnings
+from contextlib import ExitStack, closing
+from unittest import mock
+
+from leasekit import LeasesError, add, add_many, connect, hold, sql, status
+from leasekit.postgres import LeaseTable
+from tests.integration.support.backend import CONNECTIONS
+from tests.integration.support.postgres import TIMEOUT_SECONDS, PostgresTestCase
+from tests.support.inner_calls import call_at_each_point
+
+
+class Hang(BaseException):
+    pass
+
+
+class SweepTestCase(PostgresTestCase):
+    number = 0  # of the current run
+
+    def sweep(self, outer, inner, prepare=lambda: None):
+        """Like `call_at_each_point`, but raise `Hang` if a run does not end."""
+
+        def raise_hang(*_):
+            raise Hang
+
+        def start_run():
+            signal.setitimer(signal.ITIMER_REAL, TIMEOUT_SECONDS, 1)  # the cleanup can hang too
+            self.number = next(numbers)
+            prepare()
+
+        numbers = itertools.count(self.number + 1)
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, raise_hang))
+        self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
+        return call_at_each_point(outer, inner, prepare=start_run, depth=1)
+
+    def wait_for_connections(self, count):
+        self.wait_for_query(f"SELECT ({CONNECTIONS}) = {count}")
+
+
+class LeaseTableTest(SweepTestCase):
+    def setUp(self):
+        super().setUp()
+        self.table = self.enter_context(LeaseTable(self.lease_schema))
+
+    def claim(self, prefix):
+        return self.table.claim(f"{prefix}/{self.number}", "A", now=0, ttl=10)
+
+    def claim_both(self):
+        self.outer, self.inner = self.claim("outer"), self.claim("inner")
+
+    def complete_in_block(self, lease):
+        with self.table.guard(lease, now=0):
+            return self.table.complete(lease, "done", now=0)
+
+    def test_claim_during_a_claim(self):
+        for outcomes in self.sweep(lambda: self.claim("outer"), lambda: self.claim("inner")):
+            for lease in outcomes.outer, outcomes.inner:
+                self.assertNotIsInstance(lease, Exception, outcomes)
+                self.assertEqual(self.table.get(lease.resource), (*lease, None), outcomes)
+        self.wait_for_connections(2)
+        self.table.close()
+        self.wait_for_connections(0)
+
+    def test_block_during_a_read(self):
+        for outcomes in self.sweep(
+            lambda: self.table.get(self.outer.resource),
+            lambda: self.complete_in_block(self.inner),
+            self.claim_both,
+        ):
+            self.assertEqual(outcomes[:2], ((*self.outer, None), True), outcomes)
+            self.assertEqual(self.table.get(self.inner.resource).result, "done", outcomes)
+
+    def test_complete_during_a_block_that_calls_complete(self):
+        def outer():
+            with self.table.guard(self.outer, now=0):
+                return self.table.complete(self.outer._replace(epoch=2), "done", now=0)
+
+        def inner():
+            return self.table.complete(self.inner, "done", now=0)
+
+        for outcomes in self.sweep(outer, inner, self.claim_both):
+            self.assertIs(outcomes.outer, False, outcomes)
+            is_completed = self.table.get(self.inner.resource).result is not None
+            self.assertIsInstance(outcomes.inner, bool if is_completed else RuntimeError, outcomes)
+            self.assertIsNot(outcomes.inner, False, outcomes)
+
+    def test_only_another_task_is_warned_before_complete_joins_a_block(self):
+        async def complete():
+            return self.table.complete(self.inner, "done", now=0)
+
+        async def main():
+            with self.table.guard(self.outer, now=0):
+                self.assertIs(self.table.complete(self.outer, "done", now=0), True)
+                with self.assertRaises(RuntimeWarning):
+                    await asyncio.create_task(complete())
+
+        self.claim_both()
+        with warnings.catch_warnings():
+            warnings.filterwarnings("error", "another task has a", RuntimeWarning)
+            asyncio.run(main())
+        self.assertEqual([row.result for row in self.lease_rows()], [None, "done"])
+
+
+class QueueTest(SweepTestCase):
+    def setUp(self):
+        super().setUp()
+        self.url = f"postgresql:///postgres?options=-csearch_path%3D{self.lease_schema}"
+        self.enter_context(mock.patch("leasekit.backends.retry.POLL_SECONDS", 0))
+        self.handle = self.enter_context(connect(self.url))
+        add("first", db=self.handle)  # keeps this thread's connection open
+
+    def count_new_jobs(self):
+        query = f"SELECT FROM {self.lease_schema}.leases_queue WHERE name LIKE '%/{self.number}'"
+        return self.observer.execute(query).rowcount
+
+    def add_inner(self):
+        return add(f"inner/{self.number}", db=self.url)
+
+    def fence(self, held):
+        with closing(sqlite3.connect(":memory:")) as connection:
+            sql.create_tables(connection)
+            sql.seal(connection, held)
+
+    def test_add_during_a_transaction_of_several_round_trips(self):
+        def outer():
+            return add_many(dict.fromkeys([f"b/{self.number}", f"a/{self.number}"]), db=self.handle)
+
+        for outcomes in self.sweep(outer, self.add_inner):
+            self.assertEqual((*outcomes[:2], self.count_new_jobs()), (2, 1, 3), outcomes)
+        self.wait_for_connections(2)
+        self.handle.close()
+        self.wait_for_connections(0)
+
+    def test_add_during_a_scan(self):
+        def outer():
+            return [job.name for job in status("first", db=self.handle).jobs]
+
+        for outcomes in self.sweep(outer, self.add_inner):
+            self.assertEqual((*outcomes[:2], self.count_new_jobs()), (["first"], 1, 1), outcomes)
+
+    def test_schema_is_chosen_during_another_call(self):
+        def inner():
+            return add(f"inner/{self.number}", db="postgresql:///postgres")
+
+        self.enter_context(
+            mock.patch.dict(os.environ, PGOPTIONS=f"-csearch_path={self.lease_schema}")
+        )
+        for outcomes in self.sweep(lambda: add(f"outer/{self.number}", db=self.handle), inner):
+            self.assertEqual((*outcomes[:2], self.count_new_jobs()), (1, 1, 2), outcomes)
+
+    def test_fence_during_a_fence_of_the_same_holder(self):
+        with hold("job", ttl=600, db=self.url) as held:
+            for outcomes in self.sweep(lambda: self.fence(held), lambda: self.fence(held)):
+                self.assertEqual(outcomes[:2], (None, None), outcomes)
+
+    def test_hold_is_ended_during_its_own_fence(self):
+        def start_hold():
+            self.held = stack.enter_context(hold("job", ttl=600, db=self.url))
+
+        with ExitStack() as stack:
+            for outcomes in self.sweep(lambda: self.fence(self.held), stack.close, start_hold):
+                self.assertIsInstance(outcomes.outer, LeasesError | None, outcomes)
+                self.assertIsNone(outcomes.inner, outcomes)
+                self.assertEqual([row.deadline for row in self.lease_rows()], [0], outcomes)
