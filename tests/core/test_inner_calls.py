@@ -5,6 +5,7 @@ import itertools
 import sqlite3
 import struct
 import sys
+import weakref
 from contextlib import suppress
 from functools import partial
 from unittest import mock
@@ -59,11 +60,11 @@ class SyncWatcher(sqlite3.Connection):
             self._needs_sync = False
 
 
-@slow
-class SweepTest(DatabaseTest):
-    """Makes a second call at each point of a first one, in a process with one thread."""
+class SweepTestCase(DatabaseTest):
+    """Makes a second call at each point of a first one."""
 
     journal_mode = "WAL"
+    cached_statements = 100
 
     def setUp(self):
         super().setUp()
@@ -76,7 +77,8 @@ class SweepTest(DatabaseTest):
         gc.collect()  # or the finalizer of another test's table could add points
 
     def open(self):
-        with mock.patch("sqlite3.connect", partial(sqlite3.connect, factory=SyncWatcher)):
+        options = {"factory": SyncWatcher, "cached_statements": self.cached_statements}
+        with mock.patch("sqlite3.connect", partial(sqlite3.connect, **options)):
             self.leases = self.table(timeout=0)
         self.fenced = FencedSink(self.leases)
         with self.leases.together() as self.connection:
@@ -153,11 +155,18 @@ class SweepTest(DatabaseTest):
                 if outer != self.insert_as_stale_holder:  # whose rollback can include the change
                     self.assertTrue(self.observer.execute(outcomes.inner).fetchall(), outcomes)
 
+
+@slow
+class OneThreadTest(SweepTestCase):
     def test_read(self):
         self.check_each_point(self.read)
 
     def test_claim(self):
         self.check_each_point(self.claim)
+
+    def test_claim_whose_statements_each_meet_the_authorizer(self):
+        self.cached_statements = 0
+        self.check_each_point(self.claim, self.inner_block)
 
     def test_write_after_a_renewal(self):
         self.check_each_point(self.renew_and_write)
@@ -193,37 +202,47 @@ class SweepTest(DatabaseTest):
             self.assertEqual(self.connection.unsynced_commits, 0, outcomes)
 
 
-@slow
 @requires_linux
-class LockSweepTest(SweepTest):
-    """With a second thread and a rollback journal, each call takes all of the library's locks."""
-
-    journal_mode = "DELETE"
-    test_read = test_write_after_a_renewal = test_block_of_a_stale_holder = None
-    test_write_that_times_out_does_not_make_the_next_one_skip_its_sync = None
+class LockSweepTestCase(SweepTestCase):
+    """With a second thread, each write takes the library's own locks, which are in `file_name`."""
 
     def setUp(self):
         super().setUp()
         self.enter(multithreaded())
-        self.file = self.enter(self.path.open("rb"))  # closing it earlier would drop POSIX locks
+        self.reset()  # opens the WAL
+        # Closing the file before the end would drop POSIX locks.
+        self.file = self.enter((self.folder / self.file_name).open("rb"))
 
     def assert_unlocked(self, place):
         """Ask the kernel, because a connection does not notice its own process's POSIX locks."""
         import fcntl
 
-        query = leases._flock(fcntl.F_WRLCK, leases.WHOLE_FILE)
+        query = leases._flock(fcntl.F_WRLCK, self.byte_range)
         conflict = fcntl.fcntl(self.file, leases.F_OFD_GETLK, query)
         self.assertEqual(struct.unpack(leases.FLOCK_FORMAT, conflict)[0], fcntl.F_UNLCK, place)
+
+
+@slow
+class PosixLockTest(LockSweepTestCase):
+    file_name = "leases.db-shm"
+    byte_range = leases.WAL_WRITE_LOCK
+
+    def test_claim(self):
+        with on_platform("darwin"):
+            self.check_each_point(self.claim, self.inner_read)
+
+
+@slow
+class RollbackJournalTest(LockSweepTestCase):
+    journal_mode = "DELETE"
+    file_name = "leases.db"
+    byte_range = leases.WHOLE_FILE  # includes the gate
 
     def test_claim(self):
         self.check_each_point(self.claim, self.inner_read, self.inner_renewal)
 
     def test_block(self):
         self.check_each_point(self.insert_and_complete, self.inner_read)
-
-    def test_claim_without_ofd_locks(self):
-        with on_platform("darwin"):
-            self.check_each_point(self.claim, self.inner_read)
 
     def test_closing_keeps_no_lock(self):
         def prepare():
@@ -242,21 +261,40 @@ class LockSweepTest(SweepTest):
 
 
 class InnerCallTest(DatabaseTest):
-    def test_repeated_calls_do_not_extend_a_wait(self):
-        def read():
-            self.assertLess(time.now, 1001, "the timeout has passed")
-            table.get("r")
-
+    def test_call_at_each_point_of_a_wait(self):
         table = self.table(timeout=0.5)
-        self.connect().execute("BEGIN IMMEDIATE")
-        with patch_time(FakeTime(read)) as time:
-            self.assertRaisesRegex(sqlite3.OperationalError, "locked", table.advance, "r", 1)
+        rival = self.connect()
+        epochs = itertools.count(1)
+        with patch_time(FakeTime(rival.rollback)):
+            for outcomes in call_at_each_point(
+                lambda: table.advance("r", next(epochs)),
+                partial(table.get, "r"),
+                prepare=partial(rival.execute, "BEGIN IMMEDIATE"),
+                depth=1,
+            ):
+                if outcomes.outer is not True:
+                    self.assertIsInstance(outcomes.outer, sqlite3.Error, outcomes)
+                rival.rollback()
 
-    def test_closing_during_a_statement_is_refused(self):
+    @slow
+    def test_writes_in_blocks_keep_no_memory(self):
+        def count_references():
+            return sum(type(each) is weakref.ref for each in gc.get_objects())
+
+        sink = self.sink()
+        before = count_references()
+        with sink.together():
+            for seq in range(2000):
+                sink.write("r", 1, "v", seq=seq)
+        self.assertLess(count_references() - before, 1000)
+
+    def test_call_during_a_statement_is_refused(self):
         def profile(frame, *_):
             if frame.f_code.co_name == "_authorize":
                 sys.setprofile(previous_profile)
-                refusals.append(self.assertRaises(RuntimeError, table.close))
+                for call in table.close, partial(table.get, "r"):
+                    self.assertRaisesRegex(sqlite3.OperationalError, "during a statement", call)
+                    refusals.append(call)
 
         table, refusals, previous_profile = self.table(), [], sys.getprofile()
         with table.together():  # installs the authorizer
@@ -266,7 +304,7 @@ class InnerCallTest(DatabaseTest):
             self.assertIs(table.advance("r", 1), True)  # the interpreter would crash
         finally:
             sys.setprofile(previous_profile)
-        self.assertEqual(len(refusals), 1)
+        self.assertEqual(len(refusals), 2)
 
     def test_sql_outside_a_block_is_never_committed(self):
         def time_out(table):

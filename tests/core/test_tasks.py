@@ -4,7 +4,7 @@ import asyncio
 import random
 import sqlite3
 import warnings
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 from leases import Fenced, FencedSink, LeaseLost, take_over
 from tests.support.core import DatabaseTest
@@ -65,6 +65,19 @@ class WarningTest(SharedTableTestCase):
         self.assertEqual(self.warnings_of(lambda: self.leases.get("r")), [])
         self.assertEqual(self.warnings_of(lambda: self.leases.renew(lease, now=0, ttl=20)), [])
         self.assertEqual(self.stored(), [("r", "A", 1, 20, None)])
+
+    def test_block_of_a_finished_task_still_warns(self):
+        async def enter():
+            stack.enter_context(self.leases.together())
+
+        async def write():
+            self.assertRaises(RuntimeWarning, self.fenced.write, "r", 1, "v")
+
+        for _ in range(10):  # the second task often gets the address of the first
+            with closing(asyncio.new_event_loop()) as loop, ExitStack() as stack:
+                loop.run_until_complete(enter())
+                with recorded_warnings("error"):
+                    loop.run_until_complete(write())
 
     def test_block_around_an_event_loop_does_not_warn(self):
         async def write():

@@ -10,6 +10,8 @@ from unittest import mock
 
 import psycopg
 from psycopg import IsolationLevel
+from sqlalchemy import NullPool
+from sqlalchemy.ext.asyncio import create_async_engine
 
 from leasekit import Cancelled, LeaseLost, add, cancel, forget, history, hold, status, work
 from leasekit.backends.retry import is_transient
@@ -178,6 +180,20 @@ class ConcurrentFencesTest(PostgresMixin, PostgresApplicationMixin, SqlTestCase)
         forget("a")
         with self.hold("a", once=True) as a, self.hold("b", once=True) as b, no_second_connection():
             self.assertEqual(self.fence_at_once(a, b), [True, True])
+
+    def test_statements_that_interleave_need_no_second_connection(self):
+        async def main(holders):
+            engine = create_async_engine(
+                "postgresql+psycopg://", connect_args={"options": self.options}, poolclass=NullPool
+            )
+            async with engine.begin() as connection:
+                await asyncio.gather(*(coroutines.fence(connection, held) for held in holders))
+
+        with ExitStack() as stack:
+            holders = [stack.enter_context(self.hold(name)) for name in "abcd"]
+            with no_second_connection():
+                asyncio.run(main(holders))
+        self.assertEqual(self.committed("SELECT count(*) FROM leases_fence"), [(4,)])
 
 
 class CopiedDatabaseTest(PostgresMixin, PostgresApplicationMixin, SqlTestCase):

@@ -9,7 +9,9 @@ import warnings
 from contextlib import ExitStack, closing
 from unittest import mock
 
-from leasekit import LeasesError, add, add_many, connect, hold, sql, status
+from leasekit import LeasesError, add, add_many, connect, hold, sql
+from leasekit.backends.urls import locate
+from leasekit.errors import ServerBusy
 from leasekit.postgres import LeaseTable
 from tests.integration.support.backend import CONNECTIONS
 from tests.integration.support.postgres import TIMEOUT_SECONDS, PostgresTestCase
@@ -23,7 +25,7 @@ class Hang(BaseException):
 class SweepTestCase(PostgresTestCase):
     number = 0  # of the current run
 
-    def sweep(self, outer, inner, prepare=lambda: None):
+    def sweep(self, outer, inner, prepare=lambda: None, depth=1):
         """Like `call_at_each_point`, but raise `Hang` if a run does not end."""
 
         def raise_hang(*_):
@@ -37,7 +39,7 @@ class SweepTestCase(PostgresTestCase):
         numbers = itertools.count(self.number + 1)
         self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, raise_hang))
         self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
-        return call_at_each_point(outer, inner, prepare=start_run, depth=1)
+        return call_at_each_point(outer, inner, prepare=start_run, depth=depth)
 
     def wait_for_connections(self, count):
         self.wait_for_query(f"SELECT ({CONNECTIONS}) = {count}")
@@ -84,7 +86,7 @@ class LeaseTableTest(SweepTestCase):
         def inner():
             return self.table.complete(self.inner, "done", now=0)
 
-        for outcomes in self.sweep(outer, inner, self.claim_both):
+        for outcomes in self.sweep(outer, inner, self.claim_both, depth=None):
             self.assertIs(outcomes.outer, False, outcomes)
             is_completed = self.table.get(self.inner.resource).result is not None
             self.assertIsInstance(outcomes.inner, bool if is_completed else RuntimeError, outcomes)
@@ -139,10 +141,26 @@ class QueueTest(SweepTestCase):
 
     def test_add_during_a_scan(self):
         def outer():
-            return [job.name for job in status("first", db=self.handle).jobs]
+            _, (rows,) = locate(self.url).scan(("SELECT 1", {}))
+            return list(rows)
 
         for outcomes in self.sweep(outer, self.add_inner):
-            self.assertEqual((*outcomes[:2], self.count_new_jobs()), (["first"], 1, 1), outcomes)
+            self.assertEqual((outcomes.inner, self.count_new_jobs()), (1, 1), outcomes)
+            if outcomes.outer != [(1,)]:  # which is possible only until it has begun
+                self.assertIsInstance(outcomes.outer, ServerBusy, outcomes)
+                self.assertIn("_begin", outcomes.place)
+
+    def test_add_during_a_commit(self):
+        def outer():
+            with session.transaction() as transaction:
+                transaction.execute("INSERT INTO work VALUES ({number})", {"number": self.number})
+
+        session = self.enter_context(closing(locate(self.url).session(TIMEOUT_SECONDS)))
+        self.observer.execute(f"CREATE TABLE {self.lease_schema}.work (number int)")
+        count_rows = f"SELECT count(*) FROM {self.lease_schema}.work WHERE number = %s"
+        for outcomes in self.sweep(outer, self.add_inner, depth=None):
+            self.assertIsInstance(outcomes.outer, ServerBusy | None, outcomes)
+            self.assertEqual(self.query_value(count_rows, self.number), outcomes.outer is None)
 
     def test_schema_is_chosen_during_another_call(self):
         def inner():
@@ -158,6 +176,15 @@ class QueueTest(SweepTestCase):
         with hold("job", ttl=600, db=self.url) as held:
             for outcomes in self.sweep(lambda: self.fence(held), lambda: self.fence(held)):
                 self.assertEqual(outcomes[:2], (None, None), outcomes)
+
+    def test_neither_fence_takes_the_others_claim_for_a_takeover(self):
+        def expire():
+            self.observer.execute(f"UPDATE {self.lease_schema}.lease SET deadline = 1")
+
+        with hold("job", ttl=600, db=self.url) as held:
+            for outcomes in self.sweep(lambda: self.fence(held), lambda: self.fence(held), expire):
+                self.assertIsNone(outcomes.outer, outcomes)
+                self.assertIsInstance(outcomes.inner, RuntimeError | None, outcomes)
 
     def test_hold_is_ended_during_its_own_fence(self):
         def start_hold():
