@@ -12,26 +12,30 @@ checkpoint at the same frame, so that two which overlap write the same version o
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import struct
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from typing import Final, NamedTuple
 
 from leases import CONNECT_OPTIONS, FULL_FSYNC, OPEN_WAL, _Database
 
 CHECK_SECONDS: Final = 1.0
+MAX_BACKOFF_SECONDS: Final = 60.0  # after failures, each of which can write the whole WAL in vain
 MAX_FRAMES: Final = 2000  # twice the threshold of a connection that checkpoints by itself
 MAX_PASSES: Final = 10  # the WAL restarts only after a pass during which nothing was committed
 
 # In the -shm file; see https://sqlite.org/walformat.html. Slot 0 is for readers that skip the WAL.
-INDEX_FORMAT: Final = struct.Struct("=16x I 12x 8s 56x I 4x 4I")  # the fields of `_WalIndex`
+INDEX_FORMAT: Final = struct.Struct("=14x H I I 8x 8s 56x I 4x 4I")  # see `_read_index`
+MAX_PAGE_BYTES: Final = 65536  # stored as 1
 READ_LOCKS: Final = (124, 1), (125, 1), (126, 1), (127, 1)  # the byte ranges of slots 1 to 4
 UNUSED_MARK: Final = 0xFFFFFFFF
 
 
 class _WalIndex(NamedTuple):
+    database_bytes: int  # once the WAL is copied
     frames: int
     salts: bytes  # change when the WAL restarts
     copied_frames: int
@@ -47,17 +51,19 @@ class IdleCheckpoint:
     def __init__(self, database: _Database) -> None:
         self._database = database
         self._check_at = 0.0
+        self._backoff_seconds = 0.0
         self._large_wal = b""  # its salts, if the previous check found one
 
     def run_if_due(self) -> None:
-        """Checkpoint a large WAL. After a database error, a later call tries again."""
+        """Checkpoint a large WAL. After each database error, wait twice as long to try again."""
         if time.monotonic() < self._check_at:
             return
-        should_check_soon = False
-        with suppress(sqlite3.Error):
-            should_check_soon = self._check()
-        if not should_check_soon:
-            self._check_at = time.monotonic() + CHECK_SECONDS
+        try:
+            wait_seconds = 0.0 if self._check() else CHECK_SECONDS
+        except sqlite3.Error:
+            doubled = 2 * (self._backoff_seconds or CHECK_SECONDS)
+            wait_seconds = self._backoff_seconds = min(doubled, MAX_BACKOFF_SECONDS)
+        self._check_at = time.monotonic() + wait_seconds
 
     def close(self) -> None:
         """Clear a lock that an interrupt has left, which would keep the WAL from restarting."""
@@ -67,11 +73,14 @@ class IdleCheckpoint:
     def _check(self) -> bool:
         """Checkpoint if necessary. Return whether the very next poll should check again."""
         index = self._read_index()
+        if not index.needs_checkpoint():
+            self._large_wal, self._backoff_seconds = b"", 0.0
+            return False
         was_large = index.salts == self._large_wal
-        self._large_wal = index.salts if index.needs_checkpoint() else b""
+        self._large_wal = index.salts
         # Wait for a second check, because an application may be about to run its own checkpoint
         # after a large import, and SQLite refuses that during another one.
-        if not (was_large and index.needs_checkpoint()):
+        if not (was_large and self._has_room(index)):
             return False
         if self._database._locks.has_other_writer():  # which may be archiving the files
             return True
@@ -79,16 +88,29 @@ class IdleCheckpoint:
         # A transaction that began before everything was copied does not restart the WAL.
         return not self._read_index().needs_checkpoint()
 
+    def _has_room(self, index: _WalIndex) -> bool:
+        """Return False if the file is known not to fit. A failed copy would keep the disk full."""
+        try:
+            disk = os.statvfs(self._database.path)
+            growth_bytes = index.database_bytes - os.path.getsize(self._database.path)
+        except OSError as error:
+            if error.errno is None:  # a signal handler has raised it
+                raise
+            return True
+        free_blocks = disk.f_bavail if os.geteuid() else disk.f_bfree  # root has a reserve
+        return not disk.f_blocks or growth_bytes <= free_blocks * disk.f_frsize
+
     def _read_index(self) -> _WalIndex:
         """Return the state of the WAL. It seems empty with a rollback journal, and on Windows."""
         locks = self._database._locks
         header = locks.header(INDEX_FORMAT.size) if locks.is_wal else b""
         if len(header) < INDEX_FORMAT.size:
-            return _WalIndex(0, b"", 0, {})
-        frames, salts, copied_frames, *marks = INDEX_FORMAT.unpack(header)
+            return _WalIndex(0, 0, b"", 0, {})
+        page_bytes, frames, pages, salts, copied_frames, *marks = INDEX_FORMAT.unpack(header)
+        database_bytes = pages * (MAX_PAGE_BYTES if page_bytes == 1 else page_bytes)
         slots = zip(READ_LOCKS, marks, strict=True)
         read_marks = {lock: mark for lock, mark in slots if mark != UNUSED_MARK}
-        return _WalIndex(frames, salts, copied_frames, read_marks)
+        return _WalIndex(database_bytes, frames, salts, copied_frames, read_marks)
 
     def _checkpoint(self) -> None:
         connect = partial(sqlite3.connect, self._database.path, timeout=0, **CONNECT_OPTIONS)
@@ -103,7 +125,8 @@ class IdleCheckpoint:
                 self._copy_frames(checkpointer)
                 reader.execute("COMMIT")
                 index = self._read_index()
-                if not index.needs_checkpoint() or index.copied_frames == copied_before:
+                has_progressed = index.copied_frames != copied_before
+                if not (index.needs_checkpoint() and has_progressed and self._has_room(index)):
                     return
 
     def _copy_frames(self, checkpointer: sqlite3.Connection) -> None:

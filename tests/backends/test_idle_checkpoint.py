@@ -1,9 +1,11 @@
 """A worker that only polls checkpoints the WAL that an application has filled."""
 
+import errno
 import os
 import sqlite3
 import time
 from contextlib import closing, nullcontext
+from itertools import pairwise
 from unittest import mock
 
 import leasekit
@@ -219,6 +221,95 @@ class PollTest(IdleCheckpointTestCase):
         leasekit.add("job", db=self.path)
         leasekit.work(fill_wal_and_wait, concurrency=2, ttl=3600, db=self.path)
         self.assertGreater(leasekit.result("job", db=self.path), 1_000_000)
+
+
+class FullDiskTest(IdleCheckpointTestCase):
+    def setUp(self):
+        super().setUp()
+        self.open_session()
+
+    def disk(self, *, free, reserved=0, total=10**9):
+        """Report a disk with these numbers of 4 KiB pages, in blocks of 512 bytes."""
+        blocks = {"f_blocks": total, "f_bavail": free, "f_bfree": free + reserved}
+        status = mock.Mock(f_frsize=512, **{name: 8 * pages for name, pages in blocks.items()})
+        return mock.patch("os.statvfs", return_value=status)
+
+    def copies(self):
+        """Return whether polling makes the database file grow."""
+        size = self.path.stat().st_size
+        self.poll()
+        return self.path.stat().st_size > size
+
+    def missing_pages(self):
+        (pages,) = self.application.execute("PRAGMA page_count").fetchone()
+        (page_bytes,) = self.application.execute("PRAGMA page_size").fetchone()
+        return (pages * page_bytes - self.path.stat().st_size) // 4096
+
+    def assert_waits_for_room(self):
+        with self.disk(free=self.missing_pages() - 1):
+            self.assertFalse(self.copies())
+        with self.disk(free=self.missing_pages()):
+            self.assertTrue(self.copies())
+
+    def test_checkpoint_waits_until_the_file_can_grow_enough(self):
+        self.write()
+        self.assert_waits_for_room()
+
+    def test_room_is_computed_for_the_largest_page_size(self):
+        self.path = self.folder / "large.db"
+        self.application = self.enter(closing(sqlite3.connect(self.path, isolation_level=None)))
+        self.application.executescript("PRAGMA page_size = 65536; CREATE TABLE page (body)")
+        leasekit.add(db=self.path)
+        self.open_session()
+        self.write(pages=16 * MAX_FRAMES)
+        self.assert_waits_for_room()
+
+    def test_import_during_a_checkpoint_is_not_copied_without_room(self):
+        self.write()
+        with self.disk(free=self.missing_pages()):
+            with self.before_checkpoint(attempts := mock.Mock(side_effect=lambda: self.write(999))):
+                self.poll()
+        self.assertEqual(attempts.call_count, 1)
+
+    def test_only_root_can_use_the_reserved_blocks(self):
+        self.write()
+        for user, expected in (1000, False), (0, True):
+            with self.disk(free=0, reserved=10**6), mock.patch("os.geteuid", return_value=user):
+                self.assertEqual(self.copies(), expected)
+
+    def test_disk_of_unknown_size_has_room(self):
+        unsupported = OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+        for disk in self.disk(free=0, total=0), mock.patch("os.statvfs", side_effect=unsupported):
+            self.write()
+            with disk:
+                self.assertTrue(self.copies())
+
+    def test_signal_handlers_error_is_not_swallowed(self):
+        self.write()
+        with mock.patch("os.statvfs", side_effect=TimeoutError):
+            self.assertRaises(TimeoutError, self.poll)
+
+    def test_wait_doubles_up_to_a_minute_until_the_wal_has_been_copied(self):
+        def fail():
+            attempts.append(clock.monotonic())
+            raise sqlite3.OperationalError("database or disk is full")
+
+        def poll_for(seconds):
+            for _ in range(seconds):
+                clock.monotonic.return_value += 1
+                self.poll(times=1)
+
+        clock = mock.Mock(**{"monotonic.return_value": 0})
+        self.enter(mock.patch.multiple(idle_checkpoint, time=clock, CHECK_SECONDS=1))
+        for _ in range(2):
+            attempts = []
+            self.write()
+            with self.before_checkpoint(fail):
+                poll_for(200)
+            waits = [later - earlier for earlier, later in pairwise(attempts)]
+            self.assertEqual(waits, [2, 4, 8, 16, 32, 60, 60])
+            poll_for(60)
+            self.assertTrue(self.restarts())
 
 
 @slow
