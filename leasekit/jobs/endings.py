@@ -21,7 +21,8 @@ from leasekit.text import storable_text
 from leases import Lease, LeaseRow
 
 FAULT_DELAY_MS: Final = 1000  # so that no fault requeues a job in a tight loop
-HELD_UP_AGAIN_REASON: Final = f"{HELD_UP_TEXT} again; check whether the job locks that database"
+OWN_LOCK_NOTE: Final = "; check whether the job locks that database"
+HELD_UP_AGAIN_REASON: Final = f"{HELD_UP_TEXT} again{OWN_LOCK_NOTE}"
 OPEN_INTENT_NOTE: Final = "; it counts as a failure because an effect's outcome is unknown"
 HANDLER_FAILURES: Final = VerdictKind.FAILED, VerdictKind.GAVE_UP, VerdictKind.LACKS_RESULT
 LOCK_WAITS: Final = VerdictKind.BLOCKED, VerdictKind.LOCKED

@@ -329,6 +329,27 @@ class BriefOutageTest(QueueTestCase):
         self.work(handler, ttl=4)
         self.assertEqual(self.jobs(), [("a", "done", 2)])
 
+    @slow
+    def test_only_a_locked_database_is_reported_as_possibly_the_jobs_own_fault(self):
+        def handler(held):
+            if error := errors.get(held.epoch):
+                with (
+                    mock.patch.object(SQLiteSession, "transaction", side_effect=error),
+                    mock.patch.object(RenewalScheduler, "_renew_batch", side_effect=error),
+                ):
+                    held.effect("mail", str)
+
+        errors = {1: LOCKED, 2: FULL}
+        add("a")
+        with (
+            mock.patch("leasekit.effects.protocol.BUSY_TIMEOUT_SECONDS", 0),
+            self.assertLogs("leasekit") as logs,
+        ):
+            work(handler, attempts=1, ttl=0.3)
+        messages = [message for message in logs.output if "database outage" in message]
+        self.assertEqual(["locks that database" in each for each in messages], [True, False])
+        self.assertEqual(self.jobs(), [("a", "done", 1)])
+
     def test_worker_waits_at_most_a_second_per_call(self):
         add("a")
         with mock.patch.object(
