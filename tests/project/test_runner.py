@@ -111,8 +111,21 @@ class SummaryTest(ScriptTest):
         self.assertEqual(self.ending("--all"), [skipped])
 
 
-class HangTest(unittest.TestCase):
-    def test_running_tests_are_named_and_the_workers_are_killed(self):
+class WaitingTest(unittest.TestCase):
+    def test_finished_test_is_reported_while_an_earlier_one_runs(self):
+        tests = [mock.Mock(**{"id.return_value": name}) for name in ("slow", "quick")]
+        pending = {test.id(): Future() for test in tests}
+        outcomes = runner.wait_for_outcomes(tests, pending)
+        with (
+            mock.patch.object(runner, "HANG_SECONDS", 1),
+            mock.patch.object(runner, "end_hung_run"),
+        ):
+            for test in reversed(tests):
+                pending[test.id()].set_result(("addSuccess", ()))
+                self.assertEqual(next(outcomes), (test, ("addSuccess", ())))
+            self.assertEqual(list(outcomes), [])
+
+    def test_hung_tests_are_named_and_the_workers_are_killed(self):
         names = "finished", "hung", "finished later", "also hung", "not started"
         tests = [mock.Mock(**{"id.return_value": name}) for name in names]
         pending = {name: Future() for name in names}
