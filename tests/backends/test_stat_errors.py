@@ -41,7 +41,7 @@ class StatErrorTest(QueueTestCase):
 
     def test_first_session_names_the_error_and_later_ones_report_an_outage(self):
         backend = locate()
-        with self.failing_directory(), self.assertRaisesRegex(OSError, "Input/output error"):
+        with self.failing_directory(), self.assertRaisesRegex(OSError, os.strerror(errno.EIO)):
             backend.session(0)
         backend.session(0).close()
         with self.failing_directory():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import sys
@@ -115,7 +116,7 @@ class CleanupTest(ScriptTestCase):
         program = patched_leases(f"{BECOME_SUBREAPER}; {wait_at_exit}")
         status, _, stderr = self.leases("run", "a", "--", "sh", "-c", "sleep 60 &", program=program)
         self.assertEqual(status, 0)
-        self.assertIn("No child processes", stderr)
+        self.assertIn(os.strerror(errno.ECHILD), stderr)
 
     def test_wait_for_an_unkillable_process_is_bounded(self) -> None:
         program = patched_leases("child.KILL_GRACE_SECONDS = 0.1" + DENY_SIGNALS)

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import random
 import re
 import shutil
+import sqlite3
+import unittest
+from contextlib import closing
 
 from leasekit import JobFailed, ResultUnavailable, add, forget, hold, resolve, result, work
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
@@ -12,6 +17,11 @@ from tests.support.slow import slow
 from tests.support.wal_files import remove_kept_files
 
 LEAF_TYPES = 10, 13  # the first byte of a leaf page of an index, and of a table
+
+
+def has_fts5():
+    with closing(sqlite3.connect(":memory:")) as connection:
+        return ("ENABLE_FTS5",) in connection.execute("PRAGMA compile_options").fetchall()
 
 
 class SalvageTest(DatabaseTestCase):
@@ -148,6 +158,7 @@ class SalvageTest(DatabaseTestCase):
         self.assertEqual(list(map(self.query, queries)), before)
         self.assertEqual(self.db.stat().st_mode & 0o777, 0o640)
 
+    @unittest.skipUnless(has_fts5(), "it requires SQLite's FTS5")
     def test_unsupported_objects_are_reported(self):
         self.populate()
         self.execute("CREATE TABLE a (x COLLATE custom); CREATE VIRTUAL TABLE b USING fts5(x)")
@@ -156,7 +167,7 @@ class SalvageTest(DatabaseTestCase):
     def test_no_file_is_overwritten(self):
         self.populate()
         shutil.copy(self.db, self.folder / "copy.db")
-        self.assert_refused("salvage", "copy.db", message="File exists")
+        self.assert_refused("salvage", "copy.db", message=os.strerror(errno.EEXIST))
         self.assert_refused("salvage", "jobs.db-wal", message="database itself", status=2)
 
     def test_failure_leaves_no_output(self):

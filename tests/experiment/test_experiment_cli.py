@@ -116,7 +116,7 @@ class ExperimentCommandTest(unittest.TestCase):
         full_text = RESULTS.read_text(encoding="utf-8")
         oversized = b'{"more": [' + b"1," * 2**19
         files: dict[str, tuple[bytes | None, str]] = {
-            "missing": (None, "No such file"),
+            "missing": (None, os.strerror(errno.ENOENT)),
             "empty": (b"", "char 0"),
             "cut": (full_text.encode()[:-9], "delimiter"),
             "list": (b"[]", "not a results file"),
@@ -184,11 +184,12 @@ class ExperimentCommandTest(unittest.TestCase):
             self.assert_refused(self.call_main("--check", same, "--output", output), "--output")
         self.assertEqual(same.read_bytes(), RESULTS.read_bytes())
         wrong = {self.directory / "none" / "x.json": "none", self.directory: "regular"}
-        wrong[same / "x.json"] = "director"
+        wrong[same / "x.json"] = os.strerror(errno.ENOTDIR) if os.name == "posix" else "director"
         if os.name == "posix":
             loop = self.directory / "loop.json"
             loop.symlink_to(loop)
-            wrong |= {self.directory / ("n" * 250): "long", loop: "regular"}
+            too_long = os.strerror(errno.ENAMETOOLONG)
+            wrong |= {self.directory / ("n" * 250): too_long, loop: "regular"}
             wrong[Path(os.devnull)] = "regular"
         before = sorted(self.directory.iterdir())
         for output, word in wrong.items():
@@ -228,7 +229,7 @@ class ExperimentCommandTest(unittest.TestCase):
         for owner, call in ((os, "fsync"), (Path, "replace")):
             full = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             with mock.patch.object(owner, call, side_effect=full):
-                with self.assertRaisesRegex(ExperimentError, "No space left"):
+                with self.assertRaisesRegex(ExperimentError, os.strerror(errno.ENOSPC)):
                     write_atomically("new", output)
             self.assertEqual(output.read_text(), "older")
             self.assertEqual([*self.directory.iterdir()], [output])
@@ -236,13 +237,13 @@ class ExperimentCommandTest(unittest.TestCase):
     def test_full_or_read_only_file_system_is_reported(self) -> None:
         with mounted_tmpfs(self, self.directory / "small", "size=32k") as small:
             (small / "out.json").write_text("older")
-            with self.assertRaisesRegex(ExperimentError, "No space left"):
+            with self.assertRaisesRegex(ExperimentError, os.strerror(errno.ENOSPC)):
                 write_atomically("x" * 100_000, small / "out.json")
             self.assertEqual([path.name for path in small.iterdir()], ["out.json"])
             self.assertEqual((small / "out.json").read_text(), "older")
         with mounted_tmpfs(self, self.directory / "fixed", "ro") as read_only:
             completed = self.call_main("--output", read_only / "out.json")
-            self.assert_refused(completed, "can't write", "Read-only")
+            self.assert_refused(completed, "can't write", os.strerror(errno.EROFS))
 
     @slow
     def test_invalid_options_are_rejected_in_one_line(self) -> None:

@@ -197,7 +197,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
         ):
             run_empty_block(hold("job", db=folder / "jobs.db"))
         folder.chmod(0o700)
-        with self.as_user(), self.assertRaisesRegex(PermissionError, "Permission denied"):
+        with self.as_user(), self.assertRaisesRegex(PermissionError, os.strerror(errno.EACCES)):
             status(db=folder / "jobs.db")
 
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
