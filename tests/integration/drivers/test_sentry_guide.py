@@ -53,6 +53,19 @@ work(handle)
 add("slow/ada", "slow/grace")
 work(handle, attempts=1, limit=0.1)
 """
+FAIL_WITHOUT_SPACES = """
+from leasekit import GiveUp, add, work
+
+def handle(held):
+    raise GiveUp(held.payload)
+
+add("a", payload="订单17不存在、联系josé@example.com")
+add("b", payload="订单X204不存在、联系renée@example.com")
+add("c", payload="订单17的卡被拒绝")
+add("d", payload="注文１７はありません")
+add("e", payload="注文８はありません")
+work(handle)
+"""
 OTHER_EVENTS = """
 sentry_sdk.capture_message("a message")
 logging.getLogger("shop").addHandler(EventHandler())
@@ -79,13 +92,19 @@ class SentryGuideTest(CommandTest):
         self.assertCountEqual(reported, [("given_up", "ValueError"), ("unknown", "EffectUnknown")])
         self.assertIn("'retried' failed", stderr)  # the other warnings are still printed
 
-    def test_records_without_a_traceback_are_grouped_by_cause(self):
-        events, _ = self.report(FAIL_WITHOUT_TRACEBACKS)
+    def assert_groups(self, program, expected):
+        events, _ = self.report(program)
         groups = {}
         for event in events:
             groups.setdefault(tuple(event["fingerprint"]), set()).add(event["extra"]["lease_name"])
-        expected = [{"de", "en"}, {"customer/ada", "customer/grace"}, {"slow/ada", "slow/grace"}]
         self.assertCountEqual(groups.values(), expected)
+
+    def test_records_without_a_traceback_are_grouped_by_cause(self):
+        expected = [{"de", "en"}, {"customer/ada", "customer/grace"}, {"slow/ada", "slow/grace"}]
+        self.assert_groups(FAIL_WITHOUT_TRACEBACKS, expected)
+
+    def test_causes_without_spaces_stay_apart(self):
+        self.assert_groups(FAIL_WITHOUT_SPACES, [{"a", "b"}, {"c"}, {"d", "e"}])
 
     def test_other_events_keep_their_grouping(self):
         events, _ = self.report(OTHER_EVENTS)
