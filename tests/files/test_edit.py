@@ -213,6 +213,15 @@ class EditTest(EditTestCase):
             self.assert_refused("another process changed it", during=partial(self.save, "new"))
         self.assertEqual(self.file.read_text(), "new")
 
+    def test_held_can_be_sent_to_a_pool_that_pickles_events_as_dill_does(self) -> None:
+        with edit(self.file, db=self.folder / "jobs.db") as held:
+            pickler = pickle.Pickler(buffer := io.BytesIO())
+            pickler.dispatch_table = {threading.Event: lambda event: (threading.Event, ())}
+            pickler.dump(held)
+            restored = pickle.loads(buffer.getvalue())
+            write_output(restored, restored.input.read_text().upper())
+        self.assertEqual(self.file.read_text(), "OLD")
+
 
 class ConflictTest(EditTestCase):
     """Overlapping edits without a database."""
@@ -268,15 +277,6 @@ class ConflictTest(EditTestCase):
             restored = pickle.loads(pickle.dumps(changed))
             self.assertIsInstance(restored, LeasesError)
             self.assertEqual((str(restored), vars(restored)), (str(changed), vars(changed)))
-
-    def test_held_can_be_sent_to_a_pool_that_pickles_events_as_dill_does(self) -> None:
-        with edit(self.file, db=self.folder / "jobs.db") as held:
-            pickler = pickle.Pickler(buffer := io.BytesIO())
-            pickler.dispatch_table = {threading.Event: lambda event: (threading.Event, ())}
-            pickler.dump(held)
-            restored = pickle.loads(buffer.getvalue())
-            write_output(restored, restored.input.read_text().upper())
-        self.assertEqual(self.file.read_text(), "OLD")
 
     def test_leftover_copy_leaks_no_descriptors(self) -> None:
         self.conflict("ours", "theirs")
