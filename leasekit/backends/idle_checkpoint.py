@@ -12,7 +12,6 @@ checkpoint at the same frame, so that two which overlap write the same version o
 
 from __future__ import annotations
 
-import os
 import sqlite3
 import struct
 import time
@@ -20,6 +19,7 @@ from contextlib import closing
 from functools import partial
 from typing import Final, NamedTuple
 
+from leasekit.backends.disk_space import lacks_room
 from leases import CONNECT_OPTIONS, FULL_FSYNC, OPEN_WAL, _Database
 
 CHECK_SECONDS: Final = 1.0
@@ -89,16 +89,8 @@ class IdleCheckpoint:
         return not self._read_index().needs_checkpoint()
 
     def _has_room(self, index: _WalIndex) -> bool:
-        """Return False if the file is known not to fit. A failed copy would keep the disk full."""
-        try:
-            disk = os.statvfs(self._database.path)
-            growth_bytes = index.database_bytes - os.path.getsize(self._database.path)
-        except OSError as error:
-            if error.errno is None:  # a signal handler has raised it
-                raise
-            return True
-        free_blocks = disk.f_bavail if os.geteuid() else disk.f_bfree  # root has a reserve
-        return not disk.f_blocks or growth_bytes <= free_blocks * disk.f_frsize
+        """Return whether the copy may fit. One that fails would leave the disk full."""
+        return not lacks_room(self._database.path, index.database_bytes)
 
     def _read_index(self) -> _WalIndex:
         """Return the state of the WAL. It seems empty with a rollback journal, and on Windows."""

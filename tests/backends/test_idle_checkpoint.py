@@ -10,7 +10,7 @@ from unittest import mock
 
 import leasekit
 import leases
-from leasekit.backends import idle_checkpoint
+from leasekit.backends import disk_space, idle_checkpoint
 from leasekit.backends.sqlite import SQLiteBackend
 from tests.core.helpers import (
     MultiprocessTestCase,
@@ -227,11 +227,13 @@ class FullDiskTest(IdleCheckpointTestCase):
     def setUp(self):
         super().setUp()
         self.open_session()
+        self.enter(mock.patch.object(disk_space, "STAT_BLOCK_BYTES", 10**9))  # TMPDIR may compress
 
-    def disk(self, *, free, reserved=0, total=10**9):
+    def disk(self, *, free, reserved=0, total=10**9, inodes=1000):
         """Report a disk with these numbers of 4 KiB pages, in blocks of 512 bytes."""
         blocks = {"f_blocks": total, "f_bavail": free, "f_bfree": free + reserved}
-        status = mock.Mock(f_frsize=512, **{name: 8 * pages for name, pages in blocks.items()})
+        counts = {name: 8 * pages for name, pages in blocks.items()}
+        status = mock.Mock(f_frsize=512, f_files=inodes, **counts)
         return mock.patch("os.statvfs", return_value=status)
 
     def copies(self):
@@ -271,11 +273,33 @@ class FullDiskTest(IdleCheckpointTestCase):
                 self.poll()
         self.assertEqual(attempts.call_count, 1)
 
-    def test_only_root_can_use_the_reserved_blocks(self):
+    def test_only_a_privileged_user_can_use_the_reserved_blocks(self):
+        for user, capabilities, options, expected in (
+            (1000, "0000000000000000", "rw", False),
+            (0, "0000000000000000", "rw", True),
+            (1000, "0000000001000000", "rw", True),
+            (1000, "0000000000000000", "rw,resuid=1000", True),
+            (1000, "0000000000000000", "rw,resgid=100", True),
+        ):
+            files = {
+                "/proc/self/status": f"CapEff:\t{capabilities}\nCapBnd:\t000001ffffffffff\n",
+                "/proc/self/mounts": f"/dev/sda1 / ext4 {options} 0 0\n",
+            }
+            self.write()
+            with (
+                self.disk(free=0, reserved=10**6),
+                mock.patch("os.geteuid", return_value=user),
+                mock.patch.object(disk_space, "read_proc", files.get),
+            ):
+                self.assertEqual(self.copies(), expected, files)
+
+    def test_disk_that_may_compress_has_room(self):
         self.write()
-        for user, expected in (1000, False), (0, True):
-            with self.disk(free=0, reserved=10**6), mock.patch("os.geteuid", return_value=user):
-                self.assertEqual(self.copies(), expected)
+        with self.disk(free=1, inodes=0):
+            self.assertTrue(self.copies())
+        self.write()
+        with self.disk(free=1), mock.patch.object(disk_space, "STAT_BLOCK_BYTES", 100):
+            self.assertTrue(self.copies())
 
     def test_disk_of_unknown_size_has_room(self):
         unsupported = OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))

@@ -13,9 +13,9 @@ from unittest import mock
 from leasekit import add
 from leasekit.backends.lock_holder import (
     _command_summary,
-    _read_proc,
     describe_lock_holder,
     explain_error,
+    read_proc,
 )
 from tests.cli.processes import wait_until_stopped, write_lock
 from tests.support.commands import CommandTest
@@ -79,9 +79,9 @@ class LockHolderTest(CommandTest):
         listings = ["1: POSIX  ADVISORY  READ 1 00:00:1 0 0\n" * 200]
 
         def read(path: str) -> str:
-            return listings.pop() if path == "/proc/locks" and listings else _read_proc(path)
+            return listings.pop() if path == "/proc/locks" and listings else read_proc(path)
 
-        with write_lock(self.db), mock.patch("leasekit.backends.lock_holder._read_proc", read):
+        with write_lock(self.db), mock.patch("leasekit.backends.lock_holder.read_proc", read):
             self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
     def test_command_summary_allows_spaces_in_the_path_of_the_program(self) -> None:
@@ -94,7 +94,7 @@ class LockHolderTest(CommandTest):
             "title of worker secret\0": "title of worker",
             "python\0-c\0import os\nos.pause()\0": "python -c import",
         }.items():
-            with mock.patch("leasekit.backends.lock_holder._read_proc", return_value=command_line):
+            with mock.patch("leasekit.backends.lock_holder.read_proc", return_value=command_line):
                 self.assertEqual(_command_summary("1"), summary)
 
     def test_command_summary_shows_leases_instead_of_python(self) -> None:
