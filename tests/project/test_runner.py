@@ -126,20 +126,21 @@ class WaitingTest(unittest.TestCase):
             self.assertEqual(list(outcomes), [])
 
     def test_hung_tests_are_named_and_the_workers_are_killed(self):
-        names = "finished", "hung", "finished later", "also hung", "not started"
+        names = "finished", "hung", "finished later", "also hung", "not started", "cancelled"
         tests = [mock.Mock(**{"id.return_value": name}) for name in names]
         pending = {name: Future() for name in names}
         for name in "finished", "finished later":
             pending[name].set_result(("addSuccess", ()))
+        pending["cancelled"].cancel()
         worker = mock.Mock()
         with (
-            mock.patch.multiple(runner, HANG_SECONDS=0, WORKER_COUNT=2),
+            mock.patch.multiple(runner, HANG_SECONDS=1, WORKER_COUNT=2),
             mock.patch("multiprocessing.active_children", return_value=[worker]),
         ):
             outcomes = {test.id(): each for test, each in runner.wait_for_outcomes(tests, pending)}
-        self.assertEqual(list(outcomes), list(names[:4]))
+        self.assertEqual(list(outcomes), ["finished", "finished later", "hung", "also hung"])
         self.assertEqual(
-            [method for method, _ in outcomes.values()], ["addSuccess", "addError"] * 2
+            [method for method, _ in outcomes.values()], ["addSuccess"] * 2 + ["addError"] * 2
         )
         self.assertIn("also hung", str(outcomes["also hung"]))
         worker.kill.assert_called_once_with()
