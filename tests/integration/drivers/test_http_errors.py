@@ -4,6 +4,7 @@ python3 -m unittest tests.integration.drivers.test_http_errors
 """
 
 import asyncio
+import errno
 import os
 import socket
 import threading
@@ -68,7 +69,7 @@ class HttpErrorTest(QueueTestCase):
         with socket.socket() as not_listening:
             not_listening.bind(("127.0.0.1", 0))
             url = f"http://127.0.0.1:{not_listening.getsockname()[1]}{PATH}"
-            self.check(requests.get, url, f"{PATH} (Caused by", "Connection refused")
+            self.check(requests.get, url, f"{PATH} (Caused by", os.strerror(errno.ECONNREFUSED))
 
     def test_invalid_request(self):
         headers = {"Authorization": f"Bearer {SECRET}\n"}

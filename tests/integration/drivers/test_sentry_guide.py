@@ -59,8 +59,8 @@ from leasekit import GiveUp, add, work
 def handle(held):
     raise GiveUp(held.payload)
 
-add("a", payload="订单17不存在、联系josé@example.com")
-add("b", payload="订单X204不存在、联系renée@example.com")
+add("a", payload="订单17不存在、联系nguyễn@example.com")
+add("b", payload="订单X204不存在、联系김철수@example.com")
 add("c", payload="订单17的卡被拒绝")
 add("d", payload="注文１７はありません")
 add("e", payload="注文８はありません")

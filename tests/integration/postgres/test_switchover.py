@@ -3,6 +3,7 @@
 python3 -m unittest tests.integration.postgres.test_switchover
 """
 
+import errno
 import os
 import socket
 import subprocess
@@ -115,7 +116,8 @@ class OneServerTest(ClusterTestCase):
             url = self.url_of(1, 0) + "&target_session_attrs=standby"
             with self.assertRaises(ServerBusy) as caught:
                 locate(url).session(1)
-        causes = f"{self.ports[1]}: Connection refused; 127.0.0.1:{self.ports[0]}: server is not in"
+        refused = os.strerror(errno.ECONNREFUSED)
+        causes = f"{self.ports[1]}: {refused}; 127.0.0.1:{self.ports[0]}: server is not in"
         self.assertIn(causes, str(caught.exception))
         self.assertLess(len(str(caught.exception)), 200)
 
