@@ -23,7 +23,7 @@ from leasekit.backends.disk_space import lacks_room
 from leases import CONNECT_OPTIONS, FULL_FSYNC, OPEN_WAL, _Database
 
 CHECK_SECONDS: Final = 1.0
-MAX_BACKOFF_SECONDS: Final = 60.0  # after failures, each of which can write the whole WAL in vain
+MAX_BACKOFF_SECONDS: Final = 60.0  # a checkpoint can write most of the WAL before it fails
 MAX_FRAMES: Final = 2000  # twice the threshold of a connection that checkpoints by itself
 MAX_PASSES: Final = 10  # the WAL restarts only after a pass during which nothing was committed
 
