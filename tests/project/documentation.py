@@ -27,11 +27,14 @@ def code_blocks(page, language, root=ROOT):
 
 def blocks_by_heading(page, language):
     """Return the blocks of a page that has at most one in each section, by the section's title."""
-    _, *parts = re.split(r"(?m)^#+ (.+)\n", (ROOT / page).read_text(encoding="utf-8"))
-    blocks = {}
-    for heading, text in zip(parts[::2], parts[1::2], strict=True):
-        if found := re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL):
-            (blocks[heading],) = found
+    text = (ROOT / page).read_text(encoding="utf-8")
+    blocks, heading = {}, None
+    # One pattern matches both, so that a comment in a block is not taken for a heading.
+    for title, tag, code in re.findall(r"(?ms)^#+ ([^\n]+)|```(\w*)\n(.*?)```", text):
+        heading = title or heading
+        if tag == language:
+            assert heading not in blocks, f"{page} has two {language} blocks under {heading!r}"
+            blocks[heading] = code
     return blocks
 
 
