@@ -25,6 +25,7 @@ RELEASES = {
     "0.24.0": "ba4710aa",
     "0.25.0": "3e18976d",
     "0.26.0": "a3921eaa",
+    "0.27.0": "7f465b5b",
 }
 LATEST_RELEASE = list(RELEASES)[-1]
 # These versions were not released, but their formats of the queue must still migrate.
