@@ -38,15 +38,10 @@ finish_idle_check() {
     return $status
 }
 
-# commit_of VERSION...: print the commits of these versions, or of all that the tests use.
-commit_of() {
-    python3 -c 'import sys; from tests.support.releases import COMMITS
-print(*(COMMITS[version] for version in sys.argv[1:] or COMMITS))' "$@"
-}
-
 has_history() {
     local commits
-    commits=$(commit_of) && git show --no-patch $commits &> /dev/null
+    commits=$(python3 -c 'from tests.support.releases import COMMITS; print(*COMMITS.values())') &&
+        git show --no-patch $commits &> /dev/null
 }
 
 # code_blocks LANGUAGE FILE: print a Markdown file's fenced blocks in one language.

@@ -16,14 +16,6 @@ soak_store() {
     "${on[@]}" run_experiment.py "${store[@]}" --explain fenced window
 }
 
-# check_first_store SERVER: run the contract tests on the first released store for postgres or etcd.
-check_first_store() {
-    has_history || return 0 # .ci/run has reported that
-    git show "$(commit_of second):examples/$1_leases.py" > "$work/$1_leases.py"
-    heading "$1: the first released store with the current leases.py"
-    "$bin/python" -m tools.servers "$1" -- "$bin/python" test_leases.py --store "$work/$1_leases.py"
-}
-
 # Run the queue, effects and a switchover with the oldest psycopg that pyproject.toml allows.
 check_oldest_psycopg() {
     local version

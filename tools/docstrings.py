@@ -51,8 +51,9 @@ def read_entries(
 ) -> Iterator[Entry]:
     """Yield the entry of a function or an attribute, or those of a class and its methods.
 
-    With `strict`, every parameter and return value must be documented. `documented` has the paths
-    of the classes that have entries of their own, whose methods a subclass does not repeat.
+    With `strict`, every parameter and return value must be documented, unless one line describes
+    the whole function. `documented` has the paths of the classes that have entries of their own,
+    whose methods a subclass does not repeat.
     """
     is_method = item.parent is not None and item.parent.is_class
     yield Entry(path, title, level, _declaration(item), list(read_sections(item)), is_method)
@@ -109,6 +110,8 @@ def _parameters(item: griffe.Function | griffe.Class) -> list[griffe.Parameter]:
 
 def _check_complete(item: griffe.Object) -> None:
     if not isinstance(item, (griffe.Function, griffe.Class)):
+        return
+    if item.is_function and item.docstring and len(item.docstring.lines) == 1:
         return
     sections = {section.kind.value: section.value for section in _sections(item)}
     arguments = {row.name.lstrip("*") for row in sections.get("parameters", ())}

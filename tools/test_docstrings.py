@@ -124,6 +124,10 @@ class RenderTest(unittest.TestCase):
             with self.subTest(message), self.assertRaisesRegex(IncompleteDocumentation, message):
                 markdown(SOURCE.replace(old, new))
 
+    def test_one_line_can_describe_a_whole_function(self):
+        text = markdown(SOURCE.replace("_internal(self): ...", 'size(self, name) -> int: "Count."'))
+        self.assertIn("Count.", text)
+
     def test_class_without_a_constructor_names_its_public_bases(self):
         text = markdown(SOURCE.replace("(_Base):", "(_Base, OSError):"))
         self.assertIn("## `Table`\n\nSubclass of `OSError`.\n\nA table.", text)

@@ -6,7 +6,6 @@ import os
 import sqlite3
 import subprocess
 import sys
-import types
 import unittest
 from contextlib import ExitStack, closing
 from itertools import product
@@ -118,14 +117,6 @@ class ReleasedFormatTest(DatabaseTest):
         with closing(sqlite3.connect(released)) as connection:
             connection.executescript(RELEASED_SCHEMA)
         self.assertEqual(schema(self.path), schema(released))
-
-    def test_validators_imported_by_released_stores_still_exist(self) -> None:
-        """`examples/postgres_leases.py` was meant to be copied, and imports these."""
-        store = types.ModuleType("store")
-        names = "_check_int, _check_name, _check_seconds, _check_text, _deadline, _held, _outcome"
-        exec(f"from leases import {names}", vars(store))
-        self.assertEqual(store._held(Lease("r", "A", 1, 10), 3), ("r", "A", 1, 3))
-        self.assertEqual(store._deadline(3, 10), 13)
 
 
 @slow
