@@ -6,7 +6,6 @@ import functools
 import inspect
 import threading
 from collections.abc import Mapping
-from contextlib import suppress
 from functools import partial
 from types import (
     BuiltinMethodType,
@@ -16,6 +15,8 @@ from types import (
     MethodType,
 )
 from typing import Any, Final
+
+from leases import suppress_errors
 
 _PLACEHOLDER: Final = getattr(functools, "Placeholder", object())  # new in Python 3.14
 
@@ -103,7 +104,7 @@ def list_closure_values(function: object) -> list[object]:
         return []
     values = []
     for cell in function.__closure__ or ():
-        with suppress(ValueError):  # it is empty
+        with suppress_errors(ValueError):  # it is empty
             values.append(cell.cell_contents)
     return values
 

@@ -30,6 +30,7 @@ from leasekit.effects.stored_format import CLOCK_SEQUENCES, SavedTask, TaskIds, 
 from leasekit.errors import GiveUp
 from leasekit.events.logger import warn_once
 from leasekit.gate.write_gate import WriteGate
+from leases import suppress_errors
 
 MIN_TESTED_VERSION: Final = "1.2.25"
 
@@ -174,7 +175,7 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
     """
     if "langgraph.config" not in sys.modules:
         return
-    with suppress(AttributeError, KeyError, RuntimeError):
+    with suppress_errors(AttributeError, KeyError, RuntimeError):
         yield sys.modules["langgraph.config"].get_config()["configurable"]
     pending: list[Any] = [function]
     seen = set()
@@ -259,7 +260,7 @@ def locate_task(gate: WriteGate, function: object) -> Task:
 def _find_send_index(graph: str, checkpoint_id: str | None, task: str) -> int | None:
     """Return which `Send` has started an enclosing task. Only its ID, a hash, shows that."""
     node, _, task_id = task.partition(":")
-    with suppress(AttributeError, KeyError, TypeError, ValueError):
+    with suppress_errors(AttributeError, KeyError, TypeError, ValueError):
         to_id = sys.modules["langgraph.pregel._algo"]._xxhash_str
         step = (int(superstep_of(checkpoint_id), 16) + 1) % CLOCK_SEQUENCES
         start = bytes.fromhex(str(checkpoint_id).replace("-", ""))
@@ -272,7 +273,7 @@ def _may_be_retry(config: Mapping[str, Any]) -> bool:
     """LangGraph 1.0 marks the retry of a node only as it marks a run that has resumed."""
     if not config.get(RESUMING_KEY):
         return False
-    with suppress(AttributeError, LookupError, TypeError):
+    with suppress_errors(AttributeError, LookupError, TypeError):
         return bool(config[CALL_KEY].args[0]().retry_policy)  # from a weak reference to the task
     return False
 
@@ -392,7 +393,7 @@ def is_resuming() -> bool:
 
 def has_tool_call(tool: str, parameter: str) -> bool:
     """Return whether the model's latest message in the graph's state has such an argument."""
-    with suppress(Exception):  # the state need not have such messages
+    with suppress_errors(Exception):  # the state need not have such messages
         messages = next(list_configs(None))[READ_KEY]("messages")
         latest = next(each for each in reversed(messages) if each.type == "ai")
         return any(each["name"] == tool and parameter in each["args"] for each in latest.tool_calls)
@@ -406,7 +407,7 @@ def discard_result(gate: WriteGate, function: object, error: Exception) -> None:
             writes = _writes_of(config)
             for each in tuple(writes):
                 if has_finished([each]):
-                    with suppress(ValueError):  # a parallel call has removed it
+                    with suppress_errors(ValueError):  # a parallel call has removed it
                         writes.remove(each)
             writes.appendleft(_FailingWrite(error, writes))
             if NESTING_MARK in config["checkpoint_ns"]:  # the outer task is out of reach
@@ -450,7 +451,7 @@ class RunningTask:
 
     def release_result(self) -> None:
         """Let a saver record the task's result."""
-        with suppress(ValueError):  # nothing was withheld, or the node has been retried
+        with suppress_errors(ValueError):  # nothing was withheld, or the node has been retried
             self._writes.remove(self._failing_write)
 
 

@@ -139,7 +139,7 @@ def _signature(item: griffe.Object) -> str:
     if isinstance(item, griffe.Function):
         prefix = "async " if "async" in item.labels else ""
         returns = _public_spelling(item.returns)
-        if any(str(decorator.value) == "contextmanager" for decorator in item.decorators):
+        if any(str(each.value) in ("contextmanager", "scoped") for each in item.decorators):
             returns = returns.replace("Iterator", "AbstractContextManager", 1)
         return _call(prefix + item.name, _parameters(item), f" -> {returns}")
     if not isinstance(item, griffe.Class):

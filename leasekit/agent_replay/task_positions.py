@@ -37,6 +37,7 @@ from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
 from leasekit.gate.calls import ActiveCall, enclosing_calls, has_work_context
 from leasekit.langgraph_internals import COUNTERS, Scratchpad, list_configs
+from leases import suppress_errors
 
 INTERRUPTS: Final = COUNTERS[0]
 WAITING: Final = "waiting"  # stored like a counter; not empty while the step has an open question
@@ -194,7 +195,7 @@ class _Counter:
         while self._read_count < end:
             token = _forced_position.set(self._read_count)
             self._read_count += 1
-            with suppress(Exception):  # a crash has lost it
+            with suppress_errors(Exception):  # a crash has lost it
                 sys.modules["langgraph.types"].interrupt(None)
             _forced_position.reset(token)
 

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any, Final
+
+from leases import suppress_errors
 
 MAX_CONNECTIONS: Final = 1000
 MAX_IDLE_CONNECTIONS: Final = 100
@@ -61,7 +63,7 @@ def keeping_alive(request: Any, *, is_async: bool) -> Iterator[None]:
 def _enable_keep_alive(connection: socket.socket | None) -> None:
     if connection is None:
         return
-    with suppress(OSError):  # the request itself reports a broken connection
+    with suppress_errors(OSError):  # the request itself reports a broken connection
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in TCP_OPTIONS.items():
             if hasattr(socket, name):

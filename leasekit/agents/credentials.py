@@ -6,11 +6,11 @@ import base64
 import json
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote
 
 from leasekit import redaction
+from leases import suppress_errors
 
 MIN_LENGTH: Final = 16  # characters; a shorter key can be an ordinary word, such as "ollama"
 # An error shows a key without its scheme, and escapes a line break that was read with it.
@@ -36,6 +36,6 @@ def _list_values(request: Any) -> Iterator[str]:
             yield value
             scheme, _, encoded = value.partition(" ")
             if scheme.lower() == "basic":
-                with suppress(ValueError):
+                with suppress_errors(ValueError):
                     user, _, password = base64.b64decode(encoded).decode().partition(":")
                     yield password or user

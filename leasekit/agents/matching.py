@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from leasekit.agents import requests
 from leasekit.agents.requests import ParsedRequest
 from leasekit.callables import check_function
+from leases import raise_if_interrupt
 
 Normalize = Callable[[str, Any], tuple[str, Any]]
 NOT_IN_PATH: Final = re.compile(r"[?*]|://")
@@ -108,5 +109,6 @@ class SelectedRequest(NamedTuple):
                 try:
                     return url, json.loads(json.dumps(body))  # a copy, which parsing can change
                 except (TypeError, ValueError) as error:
+                    raise_if_interrupt(error)
                     raise TypeError(f"normalize must return a body of JSON: {error}") from None
         raise TypeError(f"normalize must return (url, body): a str and a {kind.__name__}")

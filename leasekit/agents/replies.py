@@ -10,6 +10,7 @@ import re
 from typing import Any, Final
 
 from leasekit.agents.stored_replies import Reply
+from leases import raise_if_interrupt
 
 MAX_PARSED_BYTES: Final = 32_000_000  # of one event in a stream
 # The finish reasons of a generation that the server has interrupted.
@@ -51,7 +52,8 @@ def load_object(text: bytes) -> dict[str, Any]:
     """Return a JSON object, or an empty one if the text is anything else."""
     try:
         value = json.loads(text)
-    except ValueError:
+    except ValueError as error:
+        raise_if_interrupt(error)
         return {}
     return value if isinstance(value, dict) else {}
 

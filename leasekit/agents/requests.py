@@ -18,6 +18,7 @@ from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
 from leasekit.effects.stored_format import digest
+from leases import raise_if_interrupt
 
 MODEL_PATHS: Final = (
     "/completions",
@@ -94,7 +95,8 @@ def load_body(content: bytes) -> dict[str, Any] | list[Any] | str:
     """Return a request's JSON object or array, or else its text."""
     try:
         body = json.loads(content)
-    except ValueError:
+    except ValueError as error:
+        raise_if_interrupt(error)
         body = None
     return body if isinstance(body, (dict, list)) else content.decode(errors="surrogateescape")
 

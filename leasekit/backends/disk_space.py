@@ -7,6 +7,7 @@ import re
 from typing import Final
 
 from leasekit.backends.lock_holder import read_proc
+from leases import raise_if_interrupt
 
 STAT_BLOCK_BYTES: Final = 512
 # Linux also opens root's reserve to a process with a capability, or to a user that a mount names.
@@ -19,8 +20,7 @@ def lacks_room(database: str, size_bytes: int) -> bool:
         disk, wal = os.statvfs(database), os.stat(f"{os.path.realpath(database)}-wal")
         growth_bytes = size_bytes - os.path.getsize(database)
     except OSError as error:
-        if error.errno is None:  # a signal handler has raised it
-            raise
+        raise_if_interrupt(error)
         return False
     # btrfs hides its compression from `st_blocks`, but differs in that it counts no inodes.
     may_compress = wal.st_blocks * STAT_BLOCK_BYTES < wal.st_size or not disk.f_files

@@ -11,7 +11,7 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session
 from leasekit.backends.retry import is_transient, retry_briefly
 from leasekit.backends.sqlite import SQLiteSession
 from leasekit.errors import ServerError
-from leases import FILE_REPLACED
+from leases import FILE_REPLACED, suppress_errors
 
 LIST_OWN_TABLES: Final[Query] = "SELECT 1 FROM {tables} WHERE name IN ('lease', 'sink')", {}
 
@@ -63,7 +63,7 @@ class KeptConnection:
         """Close the connection, and ignore any error."""
         cleanup, self._cleanup, self._session = self._cleanup, None, None
         if cleanup:
-            with suppress(Exception):
+            with suppress_errors(Exception):
                 cleanup.close()
 
     def _keep_open(self) -> ExitStack:

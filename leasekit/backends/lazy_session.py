@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-from contextlib import suppress
 
 from leasekit.backends.base import Backend, Session
+from leases import suppress_errors
 
 
 class LazySession:
@@ -28,5 +28,5 @@ class LazySession:
         """Close the session if it is open, and ignore any error."""
         session, self._session = self._session, None
         if session:
-            with suppress(Exception):
+            with suppress_errors(Exception):
                 session.close()

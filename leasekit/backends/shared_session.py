@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -55,6 +56,10 @@ class SharedSession:
             with self._owner_lock:
                 if self.owner_session:
                     return self._retry_briefly(partial(operation, session))
+        if self._is_closed:  # a new thread could wait for a lock that an interrupted call holds
+            open_session = partial(self.backend.session, self._timeout_seconds)
+            with closing(self._retry_briefly(open_session)) as session:
+                return self._retry_briefly(partial(operation, session))
         future = self.submit(operation)
         if self._is_closed:  # nothing else would wait for the thread to close its session
             self.close()

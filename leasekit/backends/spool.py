@@ -8,6 +8,8 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import IO, Any, Final
 
+from leases import raise_if_interrupt
+
 PAGE_ROWS: Final = 2000
 
 
@@ -34,7 +36,8 @@ class RowSpool:
 
         try:
             self._file = TemporaryFile()  # noqa: SIM115
-        except OSError:  # no directory is writable, so the rows stay in memory
+        except OSError as error:  # no directory is writable, so the rows stay in memory
+            raise_if_interrupt(error)
             return
         weakref.finalize(self, self._file.close)
 

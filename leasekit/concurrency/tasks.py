@@ -6,10 +6,10 @@ import asyncio
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import suppress
 from typing import TypeVar
 
 from leasekit.concurrency.threads import start_with_signals_blocked
+from leases import suppress_errors
 
 _Result = TypeVar("_Result")
 
@@ -51,7 +51,7 @@ async def run_on_private_loop(operation: Callable[[], Awaitable[_Result]]) -> _R
             outcome.set_result(result)
 
     def cancel() -> None:
-        with suppress(RuntimeError):  # the loop is closed
+        with suppress_errors(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(task.cancel)
 
     task = asyncio.ensure_future(operation(), loop=loop)  # in a copy of the caller's context

@@ -7,11 +7,11 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.concurrency.wakeup import Wakeup
+from leases import suppress_errors
 
 MAX_WAIT_SECONDS: Final = 3600  # eventlet cannot wait for `threading.TIMEOUT_MAX`
 JOIN_SECONDS: Final = 1  # a daemon thread can hang while Python exits
@@ -57,7 +57,7 @@ class SharedTimer:
         self._is_closed = True
         self._wakeup.set()
         if self._thread:
-            with suppress(RuntimeError):  # it was never started
+            with suppress_errors(RuntimeError):  # it was never started
                 self._thread.join(JOIN_SECONDS)
 
     def _run(self) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-from contextlib import suppress
+
+from leases import suppress_errors
 
 
 class Wakeup:
@@ -20,7 +21,7 @@ class Wakeup:
 
     def set(self) -> None:
         """End the current wait, or the next one if the thread is not waiting."""
-        with suppress(RuntimeError):  # it is already set
+        with suppress_errors(RuntimeError):  # it is already set
             self._lock.release()
 
     def wait(self, timeout_seconds: float) -> bool:

@@ -22,7 +22,7 @@ from leasekit.gate.backlog import Backlog
 from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
 from leasekit.jobs.outcomes import JobResult
-from leases import LeaseLost
+from leases import LeaseLost, suppress_errors
 
 _Result = TypeVar("_Result")
 Function = Callable[[str], Awaitable[JobResult]]  # takes the key
@@ -130,7 +130,7 @@ async def perform(
 
 async def note_failure(driver: Driver, call: Call, error: str) -> None:
     """Try to store how a call failed, which tells an operator how to resolve it."""
-    with suppress(*DATABASE_ERRORS, OSError):  # which must not replace the call's own error
+    with suppress_errors(*DATABASE_ERRORS, OSError):  # which must not replace the call's own error
         await driver.run(partial(store.set_call_error, call=call, error=error))
 
 

@@ -21,6 +21,7 @@ from leasekit.effects.stored_format import Act, Arguments, SavedTask, strip_pref
 from leasekit.errors import DEPARTURE_PREFIX, GiveUp
 from leasekit.gate.calls import POLL_SECONDS, Phase
 from leasekit.gate.write_gate import WriteGate
+from leases import raise_if_interrupt
 
 SUSPENSIONS: Final = "GraphInterrupt", "NodeInterrupt", "ApprovalRequired", "CallDeferred"
 LATE_CALL_ERROR: Final = (
@@ -140,6 +141,7 @@ class ReplayRule:
         try:
             await self._steps.load(driver)
         except Exception as error:
+            raise_if_interrupt(error)
             self._gate.calls.decide(error)
 
     def check_at_end(self) -> None:

@@ -22,7 +22,7 @@ from leasekit.jobs import sql
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.rows import Changes, parse_job, transact
 from leasekit.text import storable_text
-from leases import check_name
+from leases import check_name, raise_if_interrupt
 
 MAX_STEP_BYTES: Final = 1024  # in UTF-8; PostgreSQL indexes it together with the name
 
@@ -169,6 +169,7 @@ def _apply_decision(session: Session, name: str, step: str, transition: StepTran
         try:
             return transition(stored, now)
         except ValueError as error:
+            raise_if_interrupt(error)
             raise ValueError(f"cannot resolve step {step!r} of {name!r}: {error}") from None
 
     update_step(session, name, step, resolve, None)

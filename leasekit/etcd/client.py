@@ -20,7 +20,7 @@ from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from leasekit.errors import EtcdError
-from leases import check_name, to_seconds
+from leases import check_name, raise_if_interrupt, to_seconds
 
 __all__ = ["Client", "Doubt", "EtcdError"]
 
@@ -143,6 +143,7 @@ class Client:
                 if not isinstance(reply, dict):
                     raise ValueError("the response is not from etcd (expected a JSON object)")
             except (OSError, HTTPException, ValueError) as error:
+                raise_if_interrupt(error)
                 # Any earlier failure is more informative than a timeout.
                 if not self._last_failure or not isinstance(error, TimeoutError):
                     self._last_failure = f"{type(error).__name__}: {error}"

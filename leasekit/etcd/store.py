@@ -23,6 +23,7 @@ from leases import (
     deadline_after,
     next_epoch,
     outcome_of,
+    raise_if_interrupt,
 )
 
 _Result = TypeVar("_Result")
@@ -136,7 +137,8 @@ class _EtcdTable(Client, Generic[_Row]):
             fields["resource"] = key.removeprefix(self._key("")).decode()
             row = self._row_type._make(fields[name] for name in self._row_type._fields)
             return row, fields["id"]
-        except (ValueError, TypeError, KeyError):
+        except (ValueError, TypeError, KeyError) as error:
+            raise_if_interrupt(error)
             raise EtcdError(
                 f"{self._endpoint_names}: key {key!r} does not contain "
                 f"a valid {self._table_name} row"

@@ -8,6 +8,7 @@ from typing import Final
 
 from leasekit.redaction import has_known_secrets, redact_known_secrets
 from leasekit.text import storable_text
+from leases import raise_if_interrupt
 
 MAX_CAUSES: Final = 3  # in one line: the nearest ones, and the original one
 MAX_TRACEBACK_LENGTH: Final = 4000  # characters
@@ -75,7 +76,8 @@ def _format_message(error: BaseException) -> str:
 
     try:
         return " ".join("".join(format_exception_only(error)).split())
-    except Exception:  # from its `__getattr__`, which an SDK may forward to a response
+    except Exception as failure:  # from its `__getattr__`, which an SDK may forward to a response
+        raise_if_interrupt(failure)
         return type(error).__qualname__
 
 
@@ -91,7 +93,8 @@ def format_traceback(error: BaseException | None) -> str:
 
     try:
         entries = format_exception(error)
-    except Exception:  # as in `_format_message`
+    except Exception as failure:  # as in `_format_message`
+        raise_if_interrupt(failure)
         return ""
     entries = [entry for entry in entries if not entry.lstrip(" |").startswith(_OWN_FRAME)]
     if not any(entry.lstrip(" |").startswith('File "') for entry in entries):

@@ -16,7 +16,7 @@ from leasekit.backends.row_security import check_policies, list_secured
 from leasekit.backends.urls import locate_existing
 from leasekit.events import sql
 from leasekit.events.model import TRACEBACK_SEPARATOR
-from leases import check_name, to_seconds
+from leases import check_name, raise_if_interrupt, to_seconds
 
 UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=timezone.utc)
 MILLISECOND: Final = timedelta(milliseconds=1)
@@ -188,7 +188,8 @@ def real_path(name: str) -> str:
     try:
         path = os.path.realpath(name)
         check_name("name", path)
-    except (OSError, ValueError):  # the working directory was removed, or its name is not UTF-8
+    except (OSError, ValueError) as error:  # the working directory is gone, or is not UTF-8
+        raise_if_interrupt(error)
         return name
     return path
 
@@ -204,7 +205,8 @@ def _to_milliseconds(since: Since, now: int) -> int:
             raise TypeError(f"since must be {accepted}, not {type(since).__name__}") from None
     try:
         return (since.astimezone(timezone.utc) - UNIX_EPOCH) // MILLISECOND
-    except (OverflowError, OSError, ValueError):
+    except (OverflowError, OSError, ValueError) as error:
+        raise_if_interrupt(error)
         raise ValueError(f"since is out of range: {since.isoformat()}") from None
 
 

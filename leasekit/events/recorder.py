@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -12,6 +11,7 @@ from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.events import sql
 from leasekit.events.logger import log_event, warn_once
 from leasekit.events.model import TRACEBACK_SEPARATOR, NewEvent
+from leases import suppress_errors
 
 PRUNING_INTERVAL: Final = sql.PAGE_SIZE // 2  # events, so that pruning outpaces recording
 NO_HISTORY_WARNING: Final = (
@@ -78,7 +78,7 @@ async def report_rejection(
 ) -> None:
     """Log a rejection, and try to record it. An error must not hide the rejection itself."""
     log_event(event)
-    with suppress(*DATABASE_ERRORS, OSError):
+    with suppress_errors(*DATABASE_ERRORS, OSError):
         await call_database(lambda session: record_separately(session, [event]))
 
 

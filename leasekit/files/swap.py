@@ -19,9 +19,11 @@ from pathlib import Path
 from typing import IO, Final
 
 from leasekit.mounts import mount_type
+from leases import opened, raise_if_interrupt
 
 EMPTY_DIGEST: Final = sha256().digest()
-# `file_digest` returns these two in place of a digest.
+# `file_digest` returns these in place of a digest.
+NOT_A_FILE: Final = b"not a regular file"
 OPEN_FOR_WRITING: Final = b"open for writing"
 UNREADABLE: Final = b""
 CHUNK_BYTES: Final = 1024 * 1024
@@ -50,7 +52,7 @@ def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
     Otherwise keep the other writer's version, and return the reason. A write made between the
     exchange and its reversal ends up in `new`, which is then kept and named in the reason.
     """
-    new_digest = file_digest(new)
+    new_digest = require_digest(new)
     actual_digest = file_digest(file, check_writers=True)
     with suppress(FileNotFoundError, FileExistsError):  # concurrent deletion or creation
         if actual_digest == expected_digest == EMPTY_DIGEST and not os.path.lexists(file):
@@ -76,17 +78,18 @@ def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
 def file_digest(path: str | Path, *, check_writers: bool = False) -> bytes:
     """Return a file's SHA-256 digest. Size and modification time can miss a change.
 
-    A missing file counts as empty. Return UNREADABLE for anything but a readable regular file. With
-    `check_writers`, return OPEN_FOR_WRITING if a process has the file open for writing, because
-    replacing the file would lose its later writes.
+    A missing file counts as empty. Return NOT_A_FILE for a link, a directory or a special file, and
+    UNREADABLE after any error. With `check_writers`, return OPEN_FOR_WRITING if a process has the
+    file open for writing, because replacing the file would lose its later writes.
     """
     digest = sha256()
     flags = os.O_NOFOLLOW | os.O_NONBLOCK  # do not follow a symbolic link or block on a FIFO
     try:
-        # With an opener, open() closes the descriptor when it rejects a directory.
-        with open(path, "rb", opener=lambda name, _: os.open(name, flags)) as file:
-            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-                return UNREADABLE
+        if not stat.S_ISREG(os.lstat(path).st_mode):
+            return NOT_A_FILE
+        with opened(path, flags) as descriptor, open(descriptor, "rb", closefd=False) as file:
+            if not stat.S_ISREG(os.fstat(descriptor).st_mode):  # it has just been replaced
+                return NOT_A_FILE
             if check_writers and has_writer(file):
                 return OPEN_FOR_WRITING
             for chunk in iter(partial(file.read, CHUNK_BYTES), b""):
@@ -94,8 +97,16 @@ def file_digest(path: str | Path, *, check_writers: bool = False) -> bytes:
             return OPEN_FOR_WRITING if check_writers and has_writer(file) else digest.digest()
     except FileNotFoundError:
         return EMPTY_DIGEST
-    except OSError:
+    except OSError as error:
+        raise_if_interrupt(error)
         return UNREADABLE
+
+
+def require_digest(path: str | Path) -> bytes:
+    """Like `file_digest`, but raise OSError for an unreadable file, which would equal any other."""
+    if (digest := file_digest(path)) == UNREADABLE:
+        raise OSError(errno.EIO, "cannot read the file", str(path))
+    return digest
 
 
 def exchange(new: str, file: str) -> bool:
@@ -134,6 +145,7 @@ def has_writer(file: IO[bytes]) -> bool:
             fcntl(file, F_SETSIG, signal.SIGURG)  # the default, SIGIO, would kill this process
             fcntl(file, F_SETLEASE, F_RDLCK)
         except OSError as error:
+            raise_if_interrupt(error)
             # NFSv4 and SMB also return EAGAIN whenever the server has not delegated the file.
             return error.errno == errno.EAGAIN and not _is_remote(file)
     return False

@@ -18,7 +18,6 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
@@ -26,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 from leasekit.concurrency.context import new_variable
 from leasekit.events.logger import warn_once
 from leasekit.jobs.outcomes import Verdict
+from leases import scoped
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop
@@ -133,7 +133,7 @@ class ActiveCall:
         others = self.parent.list_ancestors()
         return [self.parent, *others] if self.parent.entered_tick < math.inf else others
 
-    @contextmanager
+    @scoped
     def running(self, *, is_async: bool) -> Iterator[None]:
         """Make the work wait for a block. Ask the gate inside it, or the wait could miss it."""
         if is_async:

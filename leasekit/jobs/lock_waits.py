@@ -5,13 +5,13 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from itertools import chain
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend
 from leasekit.backends.lock_holder import list_lockers
 from leasekit.events.exceptions import walk_exceptions
+from leases import scoped
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 BLOCKAGE_MARK: Final = "_leases_blockage"
@@ -64,7 +64,7 @@ def find_other_locker(error: BaseException | None, backend: Backend) -> Blockage
 class Waits(list[float]):
     """When each call began that a database may be holding up. Any thread can use it."""
 
-    @contextmanager
+    @scoped
     def waiting(self) -> Iterator[None]:
         """Mark a block that only calls the database, or sleeps before it tries again."""
         started = time.monotonic()

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from leasekit.jobs.outcomes import JobResult
 from leasekit.text import storable_text
+from leases import raise_if_interrupt
 
 MAX_JSON_BYTES: Final = 1024 * 1024  # as compact JSON in UTF-8
 MAX_SOURCE_BYTES: Final = 8 * MAX_JSON_BYTES  # of a file, which may have indentation and escapes
@@ -30,8 +31,10 @@ def encode(what: str, value: object) -> str | None:
     try:
         text = _ASCII.encode(value)
     except TypeError as error:
+        raise_if_interrupt(error)
         raise TypeError(f"{what} is not JSON: {error}") from None
     except ValueError as error:
+        raise_if_interrupt(error)
         raise ValueError(f"{what} is not JSON: {error}") from None
     except RecursionError:
         raise _too_deep(what) from None
@@ -68,6 +71,7 @@ def decode(what: str, text: str | bytes | None) -> Any:
     try:
         return json.loads(text)
     except ValueError as error:
+        raise_if_interrupt(error)
         raise ValueError(f"{what} is not JSON: {error}") from None
     except RecursionError:
         raise _too_deep(what) from None
@@ -84,8 +88,10 @@ def to_result(value: object, what: str = "the handler's return value") -> JobRes
     try:
         return JobResult(encode(what, value))
     except (TypeError, ValueError) as error:
+        raise_if_interrupt(error)
         return unstorable_result(str(error))
     except Exception as error:  # from a subclass of dict or list, or a concurrent change
+        raise_if_interrupt(error)
         return unstorable_result(f"encoding {what} raised {type(error)}")
 
 
@@ -101,7 +107,8 @@ def describe(value: object) -> str:
     """Return the start of a value's `repr`, for an operator."""
     try:
         return storable_text(repr(value), MAX_REPR_LENGTH)
-    except Exception:
+    except Exception as error:
+        raise_if_interrupt(error)
         return object.__repr__(value)
 
 

@@ -24,6 +24,7 @@ from leasekit.langgraph.turn_table import State, TurnRow
 from leasekit.langgraph.turn_writes import TURN_KEY, PreparedWrite, TurnWrites
 from leasekit.langgraph_internals import INTERRUPT, Run
 from leasekit.sql.adapters.base import Adapter
+from leases import raise_if_interrupt
 
 TOKENS_WARNING: Final = (
     "the turn on %r continues from a checkpoint, so its stream lacks the tokens of the nodes that "
@@ -152,7 +153,8 @@ class TurnProgress:
                 endings = self.writes.list_endings()
                 if endings - {"cancelled"} == {"asked"} or (error is None and not endings):
                     await self._hand_over(run)
-        except Exception:
+        except Exception as failure:
+            raise_if_interrupt(failure)
             if error is None:
                 raise
         finally:

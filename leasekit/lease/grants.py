@@ -17,7 +17,7 @@ from leasekit.errors import Done, Taken
 from leasekit.events.model import NewEvent, start_event
 from leasekit.events.recorder import recorder_for
 from leasekit.lease import rules, statements
-from leases import Lease, LeaseRow, SinkRow, next_epoch
+from leases import Lease, LeaseRow, SinkRow, next_epoch, raise_if_interrupt
 
 if TYPE_CHECKING:  # needs a driver
     from leasekit.backends.postgres.session import PostgresSession
@@ -91,7 +91,8 @@ def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow]:
 def _to_datetime(deadline_ms: int) -> datetime:
     try:
         return datetime.fromtimestamp(deadline_ms / 1000, timezone.utc).astimezone()
-    except (OverflowError, ValueError, OSError):  # a low-level caller used other ticks
+    except (OverflowError, ValueError, OSError) as error:  # a low-level caller used other ticks
+        raise_if_interrupt(error)
         return datetime.max.replace(tzinfo=timezone.utc)
 
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import threading
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import Final
 
 from leasekit.backends.base import Backend, clock
@@ -29,7 +29,7 @@ from leasekit.backends.suspension import prevent_suspension
 from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient
-from leases import LARGEST, Lease, LeaseLost
+from leases import LARGEST, Lease, LeaseLost, suppress_errors
 
 # Durations, as fractions of the TTL.
 RENEWAL_FRACTION: Final = 1 / 3
@@ -138,7 +138,7 @@ class RenewalScheduler:
 
     def _join(self) -> None:
         if self._thread:
-            with suppress(RuntimeError):  # it was never started
+            with suppress_errors(RuntimeError):  # it was never started
                 self._thread.join()
 
     def _drop_finished(self) -> None:

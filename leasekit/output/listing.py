@@ -24,6 +24,7 @@ from io import FileIO
 from typing import Final
 
 from leasekit.libc import call_libc, file_system_type
+from leases import opened, raise_if_interrupt
 
 STAGING_KIND: Final = "leases"
 MIN_ENTRIES: Final = 500  # a smaller folder is cheap to list
@@ -83,7 +84,8 @@ class StagingIndex:
                     if own_name not in indexed:
                         raise _IndexUnusableError("the caller's directory was not reported")
                     return list(indexed)
-            except (_IndexUnusableError, OSError):
+            except (_IndexUnusableError, OSError) as error:
+                raise_if_interrupt(error)
                 self.close()
         names, entry_count = _scan(folder)
         if entry_count >= MIN_ENTRIES and len(names) <= MAX_NAMES:
@@ -125,8 +127,7 @@ class StagingIndex:
     def _watch(self, folder: str) -> None:
         """Watch the folder and then list it, unless its file system is not known to be local."""
         if sys.platform == "linux":
-            descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-            try:
+            with opened(folder, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
                 # This path names the same inode throughout, even if the folder is replaced.
                 pinned = f"/proc/self/fd/{descriptor}"
                 if file_system_type(pinned) not in LOCAL_FILE_SYSTEMS:
@@ -137,8 +138,6 @@ class StagingIndex:
                 watch = call_libc("inotify_add_watch", inotify, pinned.encode(), mask)
                 self._names[watch], _ = _scan(pinned)
                 self._watches[_identify(pinned)] = watch
-            finally:
-                os.close(descriptor)
 
 
 def _identify(folder: str) -> FolderId:

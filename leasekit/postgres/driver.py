@@ -36,7 +36,9 @@ __all__ = [
 _Result = TypeVar("_Result")
 
 Selector: Final = getattr(selectors, "PollSelector", selectors.SelectSelector)  # needs no setup
-ENDED: Final = "a guard() or transaction() block cannot end its own transaction"
+ENDED: Final = (
+    "a guard() or transaction() block cannot end its own transaction; it commits when it ends"
+)
 
 
 class Refused(psycopg.OperationalError, LeasesError):
@@ -60,15 +62,17 @@ class Unanswered(psycopg.OperationalError, LeasesError):
 class Connection(psycopg.Connection[TupleRow]):
     """A psycopg connection whose `commit()` and `rollback()` methods are disabled.
 
-    This keeps a `guard` or `transaction` block from ending its transaction by accident. The
-    equivalent SQL statements are not intercepted.
+    This keeps a `guard` or `transaction` block from ending its transaction by accident.
+    `UserBlock` refuses the equivalent SQL statements.
 
     Attributes:
         ended: Whether `commit()` or `rollback()` has been called.
         limit: How long the server may be silent during a call, in seconds. Unlimited by default.
+        check_block: While a block is open, it can refuse each operation by raising an exception.
     """
 
     ended = False
+    check_block: Callable[[], None] | None = None
     limit = math.inf
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
@@ -88,9 +92,16 @@ class Connection(psycopg.Connection[TupleRow]):
         Raises:
             Unanswered: The timeout expired. The connection is closed.
         """
+        if self.check_block:
+            self.check_block()
         if self.limit != math.inf:
             gen = self._with_timeout(gen)
-        return super().wait(gen, *args, **kwargs)
+        try:
+            return super().wait(gen, *args, **kwargs)
+        except psycopg.errors.UndefinedObject as error:
+            if ENDED in str(error):  # see ENTER_BLOCK
+                raise psycopg.ProgrammingError(ENDED) from None
+            raise
 
     def _with_timeout(
         self, operation: Generator[Any, Any, _Result]

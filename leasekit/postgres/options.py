@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from typing import Final
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.pq import PGconn
+
+from leases import suppress_errors
 
 LIBPQ_14: Final = 140000  # the first version that accepts target_session_attrs=primary
 MAX_TCP_TIMEOUT_SECONDS: Final = 60  # unless the user's connect_timeout is longer
@@ -38,7 +39,7 @@ def connection_options(server: str, default_timeout_seconds: int) -> dict[str, s
     # The value is always passed, because psycopg enforces it and does not read service files.
     connect_timeout = chosen["connect_timeout"] or default_timeout_seconds
     tcp_seconds = min(default_timeout_seconds, MAX_TCP_TIMEOUT_SECONDS)
-    with suppress(ValueError):  # psycopg reports an invalid value
+    with suppress_errors(ValueError):  # psycopg reports an invalid value
         # The TCP timeout also limits the wait for a connection.
         tcp_seconds = max(tcp_seconds, int(chosen["connect_timeout"]))
 

@@ -9,13 +9,14 @@ from __future__ import annotations
 import re
 import sys
 import time
-from contextlib import suppress
 from selectors import EVENT_READ, EVENT_WRITE, DefaultSelector
 from typing import Final
 
 import psycopg
 from psycopg.pq import PollingStatus
 from psycopg.pq.abc import PGconn
+
+from leases import suppress_errors
 
 PERMANENT_SQLSTATES: Final = (  # codes, or classes of codes
     "22",  # data exception: a setting has an invalid value
@@ -104,7 +105,7 @@ def _read_sqlstate(conninfo: str) -> str:
     """
     pgconn = psycopg.pq.PGconn.connect_start(conninfo.encode())
     try:
-        with suppress(psycopg.Error, OSError, AttributeError):
+        with suppress_errors(psycopg.Error, OSError, AttributeError):
             _request_verbose_errors(pgconn)
             if _wait_until_connected(pgconn):
                 return "57P03"  # cannot_connect_now: the earlier rejection has proved temporary

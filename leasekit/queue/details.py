@@ -15,6 +15,7 @@ from leasekit.events import sql as event_sql
 from leasekit.events.reader import Event, has_history, parse_event, real_path
 from leasekit.jobs import schema, sql, values
 from leasekit.queue.results import parse_result
+from leases import raise_if_interrupt
 
 MAX_DISCARDABLE: Final = 3  # parallel agents can have got a reply after the rejected one
 
@@ -128,6 +129,7 @@ class DetailsReader:
         except ResultUnavailable as error:
             return details._replace(result_error=error.reason)
         except ValueError as error:
+            raise_if_interrupt(error)
             return details._replace(result_error=str(error))
 
     def _read_history(self, name: str) -> Details:
@@ -188,5 +190,6 @@ def _decode(text: str | None) -> Any:
     """Return a stored value, or its text if a manual change has made it invalid."""
     try:
         return values.decode("the value", text)
-    except ValueError:
+    except ValueError as error:
+        raise_if_interrupt(error)
         return text

@@ -13,7 +13,7 @@ from leasekit.backends.urls import locate_pooled, require_existing
 from leasekit.durations import wait_seconds
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerBusy
 from leasekit.jobs import schema, sql, values
-from leases import check_name
+from leases import check_name, raise_if_interrupt
 
 MIN_POLL_SECONDS: Final = 0.01
 POLL_FRACTION: Final = 1 / 10  # of the time waited so far, which is then the most that polling adds
@@ -88,6 +88,7 @@ class ResultPoller:
                 if rows := self.backend.read(query).results[0]:
                     return rows
             except (*DATABASE_ERRORS, OSError) as error:
+                raise_if_interrupt(error)
                 if is_transient(error):
                     raise
         require_existing(self.backend)

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from leasekit.backends.base import Parameters, Row
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
+from leases import raise_if_interrupt
 
 TRANSACTION_IDS: Final = 2**32  # pg_locks shows the lower half of an ID
 MAX_LISTED: Final = 5
@@ -60,7 +61,8 @@ async def _select(adapter: Adapter, template: str, parameters: Parameters) -> li
     parameters = {**parameters, "timeout": QUERY_TIMEOUT}
     try:
         _, rows = await adapter.execute_all([statements.LOWER_TIMEOUT, template], parameters)
-    except Exception:  # a hosting service can withhold the views
+    except Exception as error:  # a hosting service can withhold the views
+        raise_if_interrupt(error)
         # If the server has closed the connection, its reason becomes the context of this error.
         await adapter.execute(statements.ROLL_BACK_LOCK, {})
         return []

@@ -19,7 +19,7 @@ from leasekit.gate.calls import ActiveCall, enclosing_calls
 from leasekit.gate.write_gate import WriteGate
 from leasekit.output.durability import syncing
 from leasekit.replication import WAIT_CANCELLED, WAIT_FUNCTION
-from leases import OutcomeUnknown
+from leases import OutcomeUnknown, raise_if_interrupt
 
 OFF: Final = 0  # values of PRAGMA synchronous
 FULL: Final = 2
@@ -53,6 +53,7 @@ def _sync(path: str) -> OSError | None:
         with suppress(FileNotFoundError), syncing(path):
             pass
     except OSError as error:
+        raise_if_interrupt(error)
         if error.errno not in UNSUPPORTED_SYNC:
             return error
         warn_once(WARNING, path, f"a file system that refuses the sync ({error.strerror})")

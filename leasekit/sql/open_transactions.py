@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -12,6 +11,7 @@ from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.gate.write_gate import WriteGate
 from leasekit.jobs.lock_waits import fenced_files
 from leasekit.sql.adapters.base import Adapter, TransactionWatch
+from leases import raise_if_interrupt, suppress_errors
 
 
 class _Watched(NamedTuple):
@@ -72,7 +72,7 @@ def _roll_back(gate: WriteGate, adapter: Adapter) -> None:
     if adapter.is_async:
         gate.rollbacks.append(adapter.abort)
         return
-    with suppress(Exception):  # the connection is broken, or `abort` fails on purpose
+    with suppress_errors(Exception):  # the connection is broken, or `abort` fails on purpose
         run_synchronously(adapter.abort())
 
 
@@ -80,5 +80,6 @@ def _is_true(condition: Callable[[], bool]) -> bool:
     """Return False after an error: the connection is closed, or belongs to another thread."""
     try:
         return condition()
-    except Exception:
+    except Exception as error:
+        raise_if_interrupt(error)
         return False

@@ -25,7 +25,6 @@ import sys
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import suppress
 from enum import Enum
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
@@ -43,6 +42,7 @@ from leasekit.effects.stored_format import (
 )
 from leasekit.events.logger import warn_once
 from leasekit.tools import frameworks
+from leases import raise_if_interrupt, suppress_errors
 
 MAX_SHOWN_LENGTH: Final = 100  # of a value in the name of a step
 # `str` returns the whole value of an instance of any class that these modules define.
@@ -88,7 +88,7 @@ def identify(
     step = name_step(tool, {name: encoded[name] for name in once_per})
     unchanged, schema = set(), frameworks.find_schema_fields(values)
     for name, default in *defaults.items(), *((k, default_of_field(v)) for k, v in schema.items()):
-        with suppress(Exception):  # no argument that can be compared equals such a default
+        with suppress_errors(Exception):  # no argument that can be compared equals such a default
             if encode(default) == encoded[name]:
                 unchanged.add(name)
     digests = {name: each.digest for name, each in encoded.items()}
@@ -135,6 +135,7 @@ def _encode_argument(tool: str, name: str, value: object) -> Encoded:
     try:
         return encode(value)
     except Exception as error:  # a model's own serializer can raise anything
+        raise_if_interrupt(error)
         raise TypeError(
             f"{tool} was not called, because its argument {name!r} cannot be compared: {error}; "
             f"if it is a framework's context, pass ignore=[{name!r}] to the decorator"
@@ -146,7 +147,9 @@ def encode(value: object) -> Encoded:
     exact = _dump(_describe(value))  # first, because it refuses an iterator that pydantic would use
     try:
         text = _dump(_to_json(value, lambda leaf: leaf, _field_to_json))
-    except (TypeError, ValueError):  # 0.21.0 refused the value, so no stored digest constrains this
+    except (TypeError, ValueError) as error:
+        raise_if_interrupt(error)
+        # 0.21.0 refused the value, so no stored digest constrains this.
         text = _dump(_to_json(value, _to_plain, _to_plain))
         return Encoded(text, digest(text + exact), None, is_plain=False)
     is_plain = exact == text
@@ -258,7 +261,7 @@ def _describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ()
         raise TypeError("it has an iterator, which a comparison would use up")
     if isinstance(value, (datetime.datetime, datetime.time)):
         return {tag: [value.isoformat(), getattr(value.tzinfo, "key", None)]}  # with its zone
-    with suppress(TypeError):
+    with suppress_errors(TypeError):
         return {tag: _to_plain(value)}
     return {tag: None}
 
@@ -334,7 +337,7 @@ def _list_unstable_fields(owner: Any, started_at: float) -> Iterator[str]:
 
 def _is_recent(value: Any, factory: Callable[[], Any], started_at: float) -> bool:
     """Return whether the factory is a clock, and has shown that value since the work began."""
-    with suppress(Exception):
+    with suppress_errors(Exception):
         if isinstance(value, datetime.datetime):
             age = (factory() - value).total_seconds()
         elif factory is time.time:
@@ -346,7 +349,7 @@ def _is_recent(value: Any, factory: Callable[[], Any], started_at: float) -> boo
 
 
 def _varies(factory: Callable[[], object]) -> bool:
-    with suppress(Exception):
+    with suppress_errors(Exception):
         first, second = factory(), factory()
         return _describe(first) != _describe(second) or _is_now(first)
     return False
@@ -431,7 +434,7 @@ def _list_generated_fields(value: Any) -> set[str]:
 def parse_step(step: str) -> Outlines | None:
     """Return the outlines that the name of a tool's step shows, or None if it is shortened."""
     outlines, position = {}, step.find("(") + 1
-    with suppress(ValueError):
+    with suppress_errors(ValueError):
         while match := PARAMETER.match(step, position):
             data, position = json.JSONDecoder().raw_decode(step, match.end())
             outlines[match[1]] = outline(data, data)

@@ -21,6 +21,7 @@ from leasekit.agent_replay.holder import new_call_site
 from leasekit.gate.calls import ActiveCall, Phase, enclosing_calls
 from leasekit.gate.write_gate import WriteGate
 from leasekit.tools import arguments
+from leases import raise_if_interrupt
 
 
 class Supplied(NamedTuple):
@@ -56,7 +57,8 @@ def encode_supplied(
             {name: arguments.encode(value).text for name, value in values.items()},
             [arguments.encode(value).text for value in misnamed],
         )
-    except Exception:  # a model's own serializer can raise anything
+    except Exception as error:  # a model's own serializer can raise anything
+        raise_if_interrupt(error)
         return None
 
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 
 from leasekit.effects.stored_format import Digests, Refusal
 from leasekit.errors import GiveUp, NotPerformed, Retry
 from leasekit.gate.calls import ORIGIN_ATTRIBUTE
 from leasekit.jobs import values
 from leasekit.text import storable_text
+from leases import suppress_errors
 
 
 def describe(error: Exception, arguments: Digests) -> Refusal:
@@ -25,7 +25,7 @@ def describe(error: Exception, arguments: Digests) -> Refusal:
 
 def message_of(error: Exception) -> str:
     """Return an exception's text, or nothing if its `__str__` is faulty."""
-    with suppress(Exception):
+    with suppress_errors(Exception):
         return str(error)
     return ""
 
@@ -35,7 +35,7 @@ def rebuild(refusal: Refusal, listed: Iterable[type[Exception]]) -> Exception:
     for kind in _with_subclasses(listed):
         if refusal.state and _name_of(kind) == refusal.type_name:
             args, attributes = refusal.state
-            with suppress(Exception):
+            with suppress_errors(Exception):
                 error = kind.__new__(kind, *args)  # its constructor can have other parameters
                 error.args = tuple(args)
                 vars(error).update(attributes)

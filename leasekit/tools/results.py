@@ -35,6 +35,7 @@ from leasekit.tools.arguments import (
     read_attributes,
     read_fields,
 )
+from leases import raise_if_interrupt, suppress_errors
 
 JSON_TYPES: Final = NoneType, str, int, float, list, tuple, dict
 UNIONS: Final = typing.Union, UnionType
@@ -74,7 +75,7 @@ class AnnotatedResultType(ResultType):
         if _is_output(type(value)):
             return values.to_step_result(value, f"{RETURN_VALUE}, which belongs to a graph's run,")
         for by_alias in True, False:
-            with suppress(Exception):  # validators and serializers can raise anything
+            with suppress_errors(Exception):  # validators and serializers can raise anything
                 data, rest = self._dump(value, by_alias=by_alias), _find_omitted(value)
                 if _is_same(value, _restore_omitted(self._build(data), rest)):
                     typed = TypedResult(*super().store(data))
@@ -95,6 +96,7 @@ class AnnotatedResultType(ResultType):
             if type_name and not binding.accepts_any:
                 self._check_is_faithful(value, type_name, data)
         except Exception as error:
+            raise_if_interrupt(error)
             if not type_name:
                 return data
             raise TypeError(
@@ -146,9 +148,10 @@ def _resolve(function: Callable[..., Any], annotation: object) -> Any:
     """Evaluate a return annotation. One that names a missing type allows only JSON."""
     function = inspect.unwrap(function)
     local_names = {}
-    with suppress(Exception):  # a class that the handler defines is in the function's closure
+    # A class that the handler defines is in the function's closure.
+    with suppress_errors(Exception):
         local_names = dict(inspect.getclosurevars(function).nonlocals)
-    with suppress(Exception):
+    with suppress_errors(Exception):
         owner = SimpleNamespace(__annotations__={"return": annotation})
         global_names = getattr(function, "__globals__", {})
         hints = typing.get_type_hints(owner, global_names, local_names, include_extras=True)
@@ -196,7 +199,8 @@ def _can_work(kind: Any, seen: set[type]) -> bool:
             return all(
                 _can_work(hints[f.name], seen | {origin}) for f in dataclasses.fields(origin)
             )
-    except Exception:
+    except Exception as error:
+        raise_if_interrupt(error)
         return False
     return issubclass(origin, (*SCALAR_TYPES, set, frozenset))
 
@@ -288,7 +292,7 @@ def _build(kind: Any, data: Any) -> Any:
         return _build(arguments[0], data)
     if origin in UNIONS:
         for each in arguments:
-            with suppress(Exception):
+            with suppress_errors(Exception):
                 return _build(each, data)
         raise TypeError(f"the value is no {kind}")
     if origin is Literal and data not in arguments:

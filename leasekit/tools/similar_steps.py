@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 
 from leasekit.effects.stored_format import UNKNOWN_BINDING, Arguments, Binding, BoundStep, Outlines
 from leasekit.tools.arguments import GENERATED, VARYING, Outline, list_parts, parse_step
+from leases import suppress_errors
 
 SETS: Final = frozenset({"set", "frozenset"})
 # The input from which a framework has built one of these cannot be told from its JSON.
@@ -266,6 +267,6 @@ def _normalize(scalar: object) -> object:
         if (number := decimal.Decimal(BOOLEANS.get(text.lower(), text))).is_finite():
             return number
     for kind in datetime.datetime, datetime.time:
-        with suppress(ValueError):
+        with suppress_errors(ValueError):
             return kind.fromisoformat(text.replace("Z", "+00:00"))
     return text.casefold().replace("-", "").rstrip("/")  # as for a UUID, a URL or a path

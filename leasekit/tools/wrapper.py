@@ -12,7 +12,6 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
@@ -31,6 +30,7 @@ from leasekit.tools.async_proxy import AsyncProxy
 from leasekit.tools.results import AnnotatedResultType
 from leasekit.tools.tool_call import ToolCall
 from leasekit.tools.tool_steps import tool_steps_of
+from leases import suppress_errors
 
 AnyFunction = Callable[..., Any]
 
@@ -288,7 +288,7 @@ class _Tool:
 
     def _find_unstarted_step(self, coroutine: Any, tick: int) -> str | None:
         """Return the step of an unstarted coroutine, unless it has been called since `tick`."""
-        with suppress(Exception):
+        with suppress_errors(Exception):
             call = inspect.getcoroutinelocals(coroutine)  # so that `close` frees the arguments
             bound = self._definition.visible_signature.bind(*call["args"], **call["kwargs"])
             bound.apply_defaults()

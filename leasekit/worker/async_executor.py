@@ -6,7 +6,6 @@ import asyncio
 import math
 import threading
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 
@@ -20,6 +19,7 @@ from leasekit.worker.attempt import Attempt
 from leasekit.worker.executors import wait_for_batch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.loop import Worker
+from leases import suppress_errors
 
 
 class AsyncExecutor:
@@ -139,7 +139,7 @@ class AsyncExecutor:
             gate.end()  # also if the handler never started
             check()
             while gate.rollbacks:
-                with suppress(Exception):
+                with suppress_errors(Exception):
                     await gate.rollbacks.pop()()
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
@@ -170,7 +170,7 @@ class AsyncExecutor:
             self._worker.run(self)
         except BaseException as error:
             self._error = error
-        with suppress(RuntimeError):  # the loop is closed
+        with suppress_errors(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(has_ended.set_result, None)
 
     def submit(self, attempt: Attempt) -> None:
@@ -204,7 +204,7 @@ class AsyncExecutor:
 
     def stop(self) -> None:
         """Cancel the running tasks."""
-        with suppress(RuntimeError):  # the loop is closed
+        with suppress_errors(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._cancel)
 
     def is_busy(self) -> bool:

@@ -11,7 +11,6 @@ from contextlib import (
     AbstractContextManager,
     AsyncExitStack,
     ExitStack,
-    suppress,
 )
 from typing import Any, Final, TypeVar
 
@@ -29,6 +28,7 @@ from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.client import loss_error
 from leasekit.worker import django_connections, exits
 from leasekit.worker.handlers import check_has_run
+from leases import suppress_errors
 
 WRITE_IN_STEP: Final = (
     "%s may have lost what %s wrote in the hook's transaction, because a replay does not repeat "
@@ -101,7 +101,8 @@ async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]
     may_have_expired = client.renewed_at_ms + client.ttl_ms <= clock()
     may_have_intent = held.epoch > 1 or calls.has_failed_call or calls.active
     if (may_have_expired or may_have_intent) and not gate.find_failure():
-        with suppress(*DATABASE_ERRORS, OSError):  # the worker keeps the result during an outage
+        # The worker keeps the result during an outage.
+        with suppress_errors(*DATABASE_ERRORS, OSError):
             await gate.call_database(look_for_failure, is_async=is_async)
     if error := gate.find_failure():
         return type(error), error, error.__traceback__

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from leasekit.backends.base import LIBPQ_IN_ERROR
 from leasekit.gate.calls import enclosing_calls
+from leases import suppress_errors
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import Task
@@ -82,7 +82,7 @@ class SharedDjangoConnections:
             await asyncio.sleep(0)  # that task may have yet to pass its call to the thread
 
     async def _close_broken(self) -> None:
-        with suppress(RuntimeError):  # the thread has ended
+        with suppress_errors(RuntimeError):  # the thread has ended
             await import_module("asgiref.sync").sync_to_async(_close_broken)()
 
 
@@ -140,7 +140,7 @@ def close_all() -> None:
 
 def _for_each_open(action: Callable[[Any], object]) -> None:
     for wrapper in list_wrappers():
-        with suppress(Exception):  # closing a broken connection can fail, but still drops it
+        with suppress_errors(Exception):  # closing a broken connection can fail, but still drops it
             if wrapper.connection:
                 action(wrapper)
 
@@ -148,6 +148,6 @@ def _for_each_open(action: Callable[[Any], object]) -> None:
 def list_wrappers() -> list[Any]:
     """Return the connections that the calling thread has used, whether they are open or not."""
     if _is_in_use():
-        with suppress(Exception):  # Django is still being imported, or is older than 4.1
+        with suppress_errors(Exception):  # Django is still being imported, or is older than 4.1
             return list(sys.modules["django.db"].connections.all(initialized_only=True))
     return []

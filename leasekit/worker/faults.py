@@ -21,6 +21,7 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from leasekit.events.exceptions import walk_exceptions
+from leases import raise_if_interrupt
 
 SPARE_DESCRIPTORS: Final = 8  # starting a child process with pipes takes as many
 MAX_PAUSE_SECONDS: Final = 1.0  # before a handler gets another chance to reconnect
@@ -98,6 +99,7 @@ def _lacks_descriptors() -> bool:
             for _ in range(SPARE_DESCRIPTORS):
                 opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
         except OSError as error:
+            raise_if_interrupt(error)
             return error.errno in (errno.EMFILE, errno.ENFILE)
     return False
 

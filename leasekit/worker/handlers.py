@@ -95,6 +95,8 @@ def exit_of_value(value: object) -> HandlerExit:
     """Return the exit of a handler that returned `value`."""
     try:
         return exits.returned(to_result(value))
+    except Exception as interrupt:  # such as the job's own timeout
+        return exit_of_exception(interrupt)
     except BaseException as error:
         return exits.stopped(error)
 

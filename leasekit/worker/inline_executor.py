@@ -12,7 +12,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack
 from contextvars import copy_context
 from types import FrameType
 from typing import Final
@@ -23,6 +23,7 @@ from leasekit.holds.held import Held
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.handlers import LimitExceeded, end_handler, is_shutdown, run_handler
 from leasekit.worker.loop import Executor, Worker
+from leases import scoped, suppress_errors
 
 WATCH_SECONDS: Final = 0.1  # between the watchdog's checks
 INTERRUPT_SECONDS: Final = 3.0  # after the limit; enough for most handlers to notice `held.lost`
@@ -45,7 +46,7 @@ class InlineExecutor(Executor):
         self._stopped = Wakeup()
         self._watchdog = threading.Thread(target=self._watch, name="leasekit-watchdog", daemon=True)
 
-    @contextmanager
+    @scoped
     def watching(self, *, has_hook: bool) -> Iterator[None]:
         """Run the watchdog if the worker has a limit or a hook, or can handle SIGTERM."""
         settings = self._worker.settings
@@ -75,7 +76,7 @@ class InlineExecutor(Executor):
     def stop(self) -> None:
         """End the watchdog."""
         self._stopped.set()
-        with suppress(RuntimeError):  # it was never started
+        with suppress_errors(RuntimeError):  # it was never started
             self._watchdog.join()
 
     def _call(self, held: Held) -> object:
@@ -107,7 +108,7 @@ class InlineExecutor(Executor):
     def _watch(self) -> None:
         while not self._stopped.wait(WATCH_SECONDS):
             # A lasting error also stops the worker's next call.
-            with self._watchdog_lock, suppress(Exception):
+            with self._watchdog_lock, suppress_errors(Exception):
                 if self._attempt:
                     self._worker.supervise()
             if self._thread_id is not None and self._must_interrupt():

@@ -10,7 +10,6 @@ import signal
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from queue import SimpleQueue
 from types import FrameType
 from typing import Any, Final
@@ -18,11 +17,12 @@ from typing import Any, Final
 from leasekit.concurrency.threads import start_with_signals_blocked
 from leasekit.concurrency.wakeup import Wakeup
 from leasekit.worker.loop import Worker
+from leases import scoped, suppress_errors
 
 SIGTERM_STATUS: Final = 128 + signal.SIGTERM
 
 
-@contextmanager
+@scoped
 def handle_sigterm(worker: Worker, *, by_default: bool) -> Iterator[None]:
     """Drain `worker` on SIGTERM, and interrupt it when its grace period ends.
 
@@ -80,7 +80,7 @@ class _Listener:
     def close(self) -> None:
         self._closed.set()
         self._wakeups.put(None)
-        with suppress(RuntimeError):  # it was never started
+        with suppress_errors(RuntimeError):  # it was never started
             self._thread.join()
 
     def _run(self) -> None:
@@ -112,7 +112,7 @@ class _SharedHandler:
         signal.signal(signal.SIGTERM, self)
 
     def remove(self, listener: _Listener) -> None:
-        with suppress(ValueError):
+        with suppress_errors(ValueError):
             self._listeners.remove(listener)
         if not self._listeners and self._is_installed():
             signal.signal(signal.SIGTERM, self._previous)

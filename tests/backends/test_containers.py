@@ -69,7 +69,7 @@ class MountTest(DatabaseTest):
             mock.patch.object(leases, "open", create=True, side_effect=files) as open_mock,
         ):
             LeaseTable(self.path).close()
-        self.assertEqual(open_mock.call_count, 2)
+        self.assertEqual(open_mock.call_count, len(contents))
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_file_mount_is_detected_by_its_mount_id(self):
@@ -79,7 +79,7 @@ class MountTest(DatabaseTest):
         self.open_with_fdinfo(mount, mount)
         with self.assertRaisesRegex(sqlite3.OperationalError, FILE_MOUNT_ERROR):
             self.open_with_fdinfo(other_mount, mount)
-        self.open_with_fdinfo(FileNotFoundError, FileNotFoundError)  # no /proc
+        self.open_with_fdinfo(FileNotFoundError)  # no /proc
         self.open_with_fdinfo("flags:\t0\n", "flags:\t0\n")  # a kernel that reports no mount ID
 
     def test_mount_check_opens_no_file_on_other_systems(self):

@@ -19,6 +19,7 @@ from tests.core.helpers import (
     requires_linux,
     requires_posix,
 )
+from tests.support.interrupts import time_out_by_signal
 from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
@@ -310,7 +311,7 @@ class FullDiskTest(IdleCheckpointTestCase):
 
     def test_signal_handlers_error_is_not_swallowed(self):
         self.write()
-        with mock.patch("os.statvfs", side_effect=TimeoutError):
+        with mock.patch("os.statvfs", side_effect=time_out_by_signal):
             self.assertRaises(TimeoutError, self.poll)
 
     def test_wait_doubles_up_to_a_minute_until_the_wal_has_been_copied(self):

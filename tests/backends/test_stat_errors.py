@@ -11,6 +11,7 @@ from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from tests.support.core import failing_stat
+from tests.support.interrupts import time_out_by_signal
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
 from tests.support.wal_files import remove_kept_files
@@ -60,7 +61,7 @@ class StatErrorTest(QueueTestCase):
         backend.session(0).close()
         with failing_stat(lambda path: True, errno.ENOENT):
             self.assertRaises(FileNotFoundError, backend.session, 0)
-        with mock.patch("os.access", side_effect=TimeoutError):
+        with mock.patch("os.access", side_effect=time_out_by_signal):
             self.assertRaises(TimeoutError, backend.session, 0)
 
     def test_reader_reports_an_outage_once_it_has_found_the_file(self):

@@ -267,7 +267,7 @@ class RaceTest(DatabaseTest):
                     locked.append(sql.split()[0])
 
             opened._db.connection.set_trace_callback(intrude)
-            with mock.patch("threading.active_count", return_value=1):  # avoids a second BEGIN
+            with mock.patch("leases._is_multithreaded", return_value=False):  # no second BEGIN
                 call()
             opened._db.connection.set_trace_callback(None)
             self.assertEqual(unlocked.pop(), "BEGIN")

@@ -53,7 +53,7 @@ def on_platform(name):
 
 def multithreaded():
     """Make the library believe that the process has a second thread."""
-    return mock.patch("threading.active_count", return_value=2)
+    return mock.patch("leases._is_multithreaded", return_value=True)
 
 
 def suppress_if(condition, exception):

@@ -32,7 +32,7 @@ class DescriptorTest(MultiprocessTestCase):
     @slow
     def test_closing_keeps_the_locks_of_the_programs_own_connection(self):
         for threads in 1, 2:
-            with mock.patch("threading.active_count", return_value=threads):
+            with mock.patch("leases._is_multithreaded", return_value=threads > 1):
                 with closing(sqlite3.connect(self.path)) as own:
                     with self.table():
                         own.execute("BEGIN IMMEDIATE")
@@ -43,7 +43,7 @@ class DescriptorTest(MultiprocessTestCase):
     @slow
     def test_descriptors_do_not_accumulate_while_another_process_uses_the_database(self):
         for threads, kept in (1, 0), (2, 2):
-            with mock.patch("threading.active_count", return_value=threads):
+            with mock.patch("leases._is_multithreaded", return_value=threads > 1):
                 with self.background_script(KEEP_OPEN_SCRIPT):
                     for _ in range(10):
                         self.table().close()
@@ -98,10 +98,10 @@ print(os.path.exists(sys.argv[1] + "-wal"))""")
     def test_a_read_only_opener_pins_the_wal(self):
         real_open = os.open
 
-        def read_only(path, flags):
+        def read_only(path, flags, *mode):
             if flags & os.O_RDWR:
                 raise OSError(errno.EACCES, "Permission denied")
-            return real_open(path, flags)
+            return real_open(path, flags, *mode)
 
         self.table().close()
         with mock.patch.object(os, "open", read_only):

@@ -171,7 +171,7 @@ with open(sys.argv[1] + "-shm", "r+b") as index:
                 self.assertIn("locked", self.run_script(TRY_CLAIM_SCRIPT))
         self.assertEqual(self.resources(), ["r"])
 
-    @mock.patch("threading.active_count", lambda: 2)  # independent of other tests' threads
+    @mock.patch("leases._is_multithreaded", lambda: True)  # whatever other tests left
     def test_copy_by_another_thread_during_a_call_keeps_the_write_lock(self):
         output = []
 

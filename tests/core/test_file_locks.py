@@ -77,8 +77,9 @@ def before_each_statement(action):
             action("close")
             super().close()
 
-    def connect_traced(*arguments, **options):
-        connection = connect(*arguments, **options, factory=Traced)
+    def connect_traced(*arguments, factory=sqlite3.Connection, **options):
+        bases = (Traced,) if factory is sqlite3.Connection else (Traced, factory)
+        connection = connect(*arguments, **options, factory=type("Traced", bases, {}))
         connection.set_trace_callback(action)
         return connection
 

@@ -35,7 +35,7 @@ READ_OUTER_ROWS = (
 INSERT_WORK = "WITH one AS (SELECT 1) INSERT INTO work SELECT * FROM one"
 
 
-class SyncWatcher(sqlite3.Connection):
+class SyncWatcher(leases._Connection):
     """Counts the commits that store more than a renewal without a sync."""
 
     unsynced_commits = 0
@@ -68,7 +68,7 @@ class SweepTestCase(DatabaseTest):
 
     def setUp(self):
         super().setUp()
-        self.enter(mock.patch("threading.active_count", lambda: 1))  # whatever other tests left
+        self.enter(mock.patch("leases._is_multithreaded", lambda: False))  # other tests leave some
         with LeaseTable(self.path) as table, FencedSink(table).together() as connection:
             connection.execute("CREATE TABLE work (id)")
         self.observer = self.connect()
@@ -77,8 +77,8 @@ class SweepTestCase(DatabaseTest):
         gc.collect()  # or the finalizer of another test's table could add points
 
     def open(self):
-        options = {"factory": SyncWatcher, "cached_statements": self.cached_statements}
-        with mock.patch("sqlite3.connect", partial(sqlite3.connect, **options)):
+        connect = partial(sqlite3.connect, cached_statements=self.cached_statements)
+        with mock.patch("sqlite3.connect", connect), mock.patch("leases._Connection", SyncWatcher):
             self.leases = self.table(timeout=0)
         self.fenced = FencedSink(self.leases)
         with self.leases.together() as self.connection:
@@ -290,7 +290,7 @@ class InnerCallTest(DatabaseTest):
 
     def test_call_during_a_statement_is_refused(self):
         def profile(frame, *_):
-            if frame.f_code.co_name == "_authorize":
+            if frame.f_code.co_name == "_is_denied":
                 sys.setprofile(previous_profile)
                 for call in table.close, partial(table.get, "r"):
                     self.assertRaisesRegex(sqlite3.OperationalError, "during a statement", call)
@@ -305,6 +305,18 @@ class InnerCallTest(DatabaseTest):
         finally:
             sys.setprofile(previous_profile)
         self.assertEqual(len(refusals), 2)
+
+    def test_call_between_the_rows_of_a_query_does_not_disturb_it(self):
+        def read_again():
+            table.get("0")
+
+        table = self.table()
+        with table.together() as connection:
+            for number in range(20):
+                table.advance(str(number), 1)
+            expected, _ = list(table.rows()), read_again()  # compiles both statements
+            connection.set_progress_handler(read_again, 30)  # where a signal handler can run too
+            self.assertEqual(list(table.rows()), expected)
 
     def test_sql_outside_a_block_is_never_committed(self):
         def time_out(table):
@@ -327,7 +339,7 @@ class InnerCallTest(DatabaseTest):
                 with table.together() as connection:
                     pass
                 list(earlier(table) or ())
-                connection.execute("INSERT INTO work VALUES (1)")
+                sqlite3.Cursor(connection).execute("INSERT INTO work VALUES (1)")
                 later(table)
                 self.assertEqual(self.stored("SELECT * FROM work"), [])
                 self.assert_usable()

@@ -1,17 +1,22 @@
 """An interrupt such as KeyboardInterrupt propagates and leaves no partial transaction."""
 
+import _thread
 import contextlib
 import dis
 import itertools
+import operator
 import sqlite3
 import sys
+import threading
+import time
 from functools import partial
 from unittest import mock
 
 import leases
-from leases import FencedSink
+from leases import FencedSink, LeaseTable, heartbeat
 from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
+from tests.support.interrupts import time_out_at_each_point, timing_out_on_sigint
 from tests.support.slow import slow
 
 UNINTERRUPTIBLE = {dis.opmap[name] for name in dis.opmap if name.startswith(("LOAD_", "RETURN_"))}
@@ -49,7 +54,7 @@ class InterruptTest(DatabaseTest):
         return next(steps) > step
 
     @slow
-    @mock.patch("threading.active_count", lambda: 1)  # independent of other tests' threads
+    @mock.patch("leases._is_multithreaded", lambda: False)  # whatever other tests left
     def test_interrupt_at_any_step_leaves_no_partial_transaction(self):
         """Raise at each opcode, line and call of the library and of contextlib, in turn."""
         table = self.table()
@@ -142,20 +147,12 @@ class InterruptTest(DatabaseTest):
     def test_interrupt_on_entry_to_the_authorizer_is_raised_by_the_block(self):
         """The sqlite3 module reports this interrupt as a denial, which a block might catch."""
         sink = self.sink()
-
-        def trace(frame, event, _):
-            if frame.f_code.co_name == "_authorize":
-                raise KeyboardInterrupt
-
-        previous_trace = sys.gettrace()
         for error_handler in (contextlib.nullcontext(), contextlib.suppress(sqlite3.Error)):
-            with self.assertRaises(KeyboardInterrupt), sink.transaction("r", 1) as connection:
-                sys.settrace(trace)
-                try:
-                    with error_handler:
-                        connection.execute("CREATE TABLE never (id)")
-                finally:
-                    sys.settrace(previous_trace)
+            with self.assertRaises(TimeoutError), sink.transaction("r", 1) as connection:
+                create = partial(sqlite3.Cursor(connection).execute, "CREATE TABLE never (id)")
+                with error_handler, timing_out_on_sigint():
+                    # No Python code runs between the signal and the authorizer.
+                    list(map(operator.methodcaller("__call__"), [_thread.interrupt_main, create]))
                 connection.execute("CREATE TABLE neither (id)")
         self.assertEqual(self.stored("SELECT * FROM sqlite_master WHERE name LIKE 'ne%'"), [])
         with sink.transaction("s", 1):  # must not raise the earlier interrupt again
@@ -176,10 +173,69 @@ class InterruptTest(DatabaseTest):
         self.connect().execute("CREATE TABLE work (id NOT NULL)")
         with FencedSink(self.folder / "outer.db") as outer, self.sink() as inner:
             for sql in ("COMMIT", "DELETE FROM sink", "UPDATE work SET id = 1"):
-                with self.assertRaisesRegex(sqlite3.DatabaseError, "not authorized"):
+                with self.assertRaisesRegex(sqlite3.DatabaseError, "block was rolled back"):
                     with outer.transaction("r", 1), inner.transaction("r", 1) as connection:
                         if sql.startswith("UPDATE"):
                             with self.assertRaises(sqlite3.IntegrityError):
                                 connection.execute("INSERT OR ROLLBACK INTO work VALUES (NULL)")
                         connection.execute(sql)
             self.assertEqual([outer.get("r"), inner.get("r")], [None, None])
+
+
+@slow
+class TimeoutTest(DatabaseTest):
+    """The checks run while the exception lives, as they do in an `except` clause."""
+
+    def test_leaving_a_block_ends_its_transaction(self):
+        def insert(is_failing):
+            with suppress_if(is_failing, LookupError), sink.transaction("r", 1) as connection:
+                connection.execute("INSERT INTO work VALUES (1)")
+                if is_failing:
+                    raise LookupError
+
+        table, observer, epochs = self.table(), self.connect(), itertools.count(1)
+        sink = FencedSink(table)
+        observer.execute("CREATE TABLE work (id)")
+        for is_failing in False, True:
+            for place in time_out_at_each_point(partial(insert, is_failing)):
+                observer.executescript("BEGIN IMMEDIATE; ROLLBACK")
+                self.assertTrue(table.advance("r", epoch := next(epochs)))
+                self.assertEqual(self.stored("SELECT epoch FROM lease"), [(epoch,)], place)
+
+    def test_leaving_a_heartbeat_ends_its_renewals(self):
+        def work():
+            with heartbeat(table, lease, ttl=3, clock=lambda: 0):
+                pass
+
+        table, before = self.table(), set(threading.enumerate())
+        lease = table.claim("r", "A", now=0, ttl=3)
+        for place in time_out_at_each_point(work):
+            deadline = time.monotonic() + 10
+            while set(threading.enumerate()) - before:
+                self.assertLess(time.monotonic(), deadline, place)
+                time.sleep(0.001)
+
+    def test_opening_and_closing_raise_the_handlers_exception(self):
+        def use():
+            with LeaseTable(self.path) as table:
+                table.advance("r", 1)
+
+        self.table()
+        with mock.patch("leases._is_multithreaded", lambda: True):
+            self.assertGreater(len(list(time_out_at_each_point(use))), 100)
+
+
+class ManualExitTest(DatabaseTest):
+    def test_looking_up_the_exit_ends_no_block(self):
+        block = self.sink().transaction("r", 1)
+        self.assertTrue(hasattr(block, "__exit__"))
+        with block:
+            self.assertTrue(hasattr(block, "__exit__"))
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 0, 0, None)])
+
+    def test_exit_of_a_block_that_has_ended_reports_no_success(self):
+        block = self.sink().transaction("r", 1)
+        leave = block.__exit__
+        block.__enter__()
+        del leave  # as a `with` statement does
+        self.assertRaisesRegex(RuntimeError, "already ended", block.__exit__, None, None, None)

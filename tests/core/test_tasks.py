@@ -3,25 +3,24 @@
 import asyncio
 import random
 import sqlite3
-import warnings
-from contextlib import ExitStack, closing, contextmanager, suppress
+import sys
+import types
+from contextlib import (
+    AsyncExitStack,
+    ExitStack,
+    asynccontextmanager,
+    closing,
+    contextmanager,
+    suppress,
+)
+from unittest import mock
 
 from leases import Fenced, FencedSink, LeaseLost, take_over
 from tests.support.core import DatabaseTest
-from tests.support.inner_calls import call_at_each_point
 from tests.support.slow import slow
 
 SCHEDULES = 300
-REFUSALS = Fenced, LeaseLost, RuntimeWarning, sqlite3.Error
-
-
-@contextmanager
-def recorded_warnings(action="always"):
-    with warnings.catch_warnings(record=True) as recorded:
-        warnings.simplefilter("ignore")
-        warnings.simplefilter("always", RuntimeWarning)
-        warnings.filterwarnings(action, "another task has a", RuntimeWarning)
-        yield recorded
+REFUSALS = Fenced, LeaseLost, RuntimeError, sqlite3.Error
 
 
 class SharedTableTestCase(DatabaseTest):
@@ -36,109 +35,150 @@ class SharedTableTestCase(DatabaseTest):
         return {each for (each,) in self.stored("SELECT id FROM work")}
 
 
-class WarningTest(SharedTableTestCase):
-    def warnings_of(self, call):
-        """Let another task make a call while this one's block is open."""
-
-        async def other_task():
-            call()
-
-        async def main():
-            with self.leases.together():
-                await asyncio.create_task(other_task())
-
-        with recorded_warnings() as recorded:
-            asyncio.run(main())
-        return [warning.filename for warning in recorded]
+class OpenerTestCase(SharedTableTestCase):
+    def write(self):
+        return self.fenced.write("r", 1, "v")
 
     def empty_block(self):
         with self.leases.together():
             pass
 
-    def test_write_and_block_warn_at_the_callers_line_and_still_join(self):
-        self.assertEqual(self.warnings_of(self.empty_block), [__file__])
-        self.assertEqual(self.warnings_of(lambda: self.fenced.write("r", 1, "v")), [__file__])
+    def open_and_yield(self):
+        with self.leases.together() as connection:
+            yield connection
+
+    def assert_refused(self, call=None):
+        self.assertRaisesRegex(RuntimeError, "suspended", call or self.write)
+
+
+class SuspendedOpenerTest(OpenerTestCase):
+    def test_every_call_is_refused_under_any_event_loop(self):
+        @types.coroutine
+        def pause(value):
+            yield value
+
+        async def task():
+            with self.leases.together() as connection:
+                await pause(connection)
+                self.write()
+
+        lease = self.leases.claim("r", "A", now=0, ttl=10)
+        coroutine = task()
+        connection = coroutine.send(None)
+        for call in (
+            self.write,
+            self.empty_block,
+            lambda: self.leases.get("r"),
+            lambda: self.leases.renew(lease, now=0, ttl=20),
+            lambda: connection.execute("SELECT 1"),
+            lambda: connection.cursor().executemany("INSERT INTO work VALUES (?)", [[1]]),
+        ):
+            self.assert_refused(call)
+        self.assertRaises(StopIteration, coroutine.send, None)
         self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "v")])
 
-    def test_read_and_renewal_do_not_warn(self):
-        lease = self.leases.claim("r", "A", now=0, ttl=10)
-        self.assertEqual(self.warnings_of(lambda: self.leases.get("r")), [])
-        self.assertEqual(self.warnings_of(lambda: self.leases.renew(lease, now=0, ttl=20)), [])
-        self.assertEqual(self.stored(), [("r", "A", 1, 20, None)])
-
-    def test_block_of_a_finished_task_still_warns(self):
+    def test_block_of_a_finished_task_is_refused(self):
         async def enter():
             stack.enter_context(self.leases.together())
 
+        with ExitStack() as stack:
+            asyncio.run(enter())
+            self.assert_refused()
+
+    def test_consumer_of_a_generator_is_refused(self):
+        def pipeline():
+            for _ in self.open_and_yield():
+                yield self.write()
+
+        def wrapped():
+            with contextmanager(self.open_and_yield)():
+                yield
+
+        self.assert_refused(lambda: [self.write() for _ in self.open_and_yield()])
+        self.assert_refused(lambda: list(self.write() for _ in self.open_and_yield()))  # noqa: C400
+        self.assert_refused(lambda: list(pipeline()))
+        self.assert_refused(contextmanager(pipeline)().__enter__)
+        self.assert_refused(lambda: [self.write() for _ in wrapped()])
+
+    def test_consumer_of_an_asynchronous_generator_is_refused(self):
+        async def rows():
+            with self.leases.together():
+                yield
+
+        async def consume():
+            async for _ in rows():
+                self.assert_refused()
+
+        asyncio.run(consume())
+
+    def test_other_greenlet_is_refused(self):
+        greenlet = mock.Mock(**{"getcurrent.return_value": "first"})
+        with mock.patch.dict(sys.modules, greenlet=greenlet), self.leases.together():
+            self.write()
+            greenlet.getcurrent.return_value = "second"
+            self.assert_refused()
+
+    def test_suspended_nested_block_refuses_calls_and_keeps_the_outer_one_from_committing(self):
+        with closing(self.open_and_yield()) as nested:
+            with self.assertRaisesRegex(sqlite3.ProgrammingError, "ended before a block nested"):
+                with self.leases.together():
+                    self.write()
+                    next(nested)
+                    self.assert_refused()
+            self.assert_refused(self.empty_block)  # whose transaction the nested block would join
+            self.assertRaisesRegex(sqlite3.ProgrammingError, "nested", next, nested)
+        self.assertEqual(self.stored_sink_rows(), [])
+        self.assertEqual(self.write(), "written")
+
+
+class RunningOpenerTest(OpenerTestCase):
+    def test_context_manager_can_wrap_a_block(self):
+        def delegate():
+            yield from self.open_and_yield()
+
+        def wrap_twice():
+            with contextmanager(delegate)():
+                yield
+
+        for function in self.open_and_yield, delegate, wrap_twice:
+            with contextmanager(function)():
+                self.assertTrue(self.write())
+
+    def test_asynchronous_context_manager_lends_the_block_only_to_its_task(self):
+        @asynccontextmanager
+        async def wrapper():
+            with self.leases.together():
+                yield
+
+        async def other_task():
+            self.assert_refused()
+
+        async def main():
+            async with AsyncExitStack() as stack:
+                await stack.enter_async_context(wrapper())
+                await asyncio.create_task(other_task())
+                return self.write()
+
+        self.assertEqual(asyncio.run(main()), "written")
+
+    def test_fixture_can_wrap_a_block(self):
+        pytest = {"__name__": "_pytest.fixtures"}
+        exec("def set_up(fixture): next(fixture)", pytest)
+        with closing(self.open_and_yield()) as fixture:
+            pytest["set_up"](fixture)
+            self.assertEqual(self.write(), "written")
+
+    def test_generator_expression_can_enter_a_block(self):
+        with ExitStack() as stack:
+            (_,) = (stack.enter_context(each.together()) for each in [self.leases])
+            self.assertEqual(self.write(), "written")
+
+    def test_block_can_run_an_event_loop(self):
         async def write():
-            self.assertRaises(RuntimeWarning, self.fenced.write, "r", 1, "v")
+            return self.write()
 
-        for _ in range(10):  # the second task often gets the address of the first
-            with closing(asyncio.new_event_loop()) as loop, ExitStack() as stack:
-                loop.run_until_complete(enter())
-                with recorded_warnings("error"):
-                    loop.run_until_complete(write())
-
-    def test_block_around_an_event_loop_does_not_warn(self):
-        async def write():
-            return self.fenced.write("r", 1, "v")
-
-        with recorded_warnings() as recorded, self.leases.together():
-            self.assertEqual(asyncio.run(write()), "written")
-        self.assertEqual(recorded, [])
-
-
-class OutlivingBlockTest(SharedTableTestCase):
-    def start_outliving_block(self):
-        """Return a generator whose block has outlived the one that it joined."""
-
-        def insert_each():
-            with self.leases.together() as connection:
-                while value := (yield):
-                    connection.execute("INSERT INTO work VALUES (?)", [value])
-
-        generator = insert_each()
         with self.leases.together():
-            next(generator)
-            generator.send("joined")
-        return generator
-
-    def test_block_that_lost_nothing_only_warns(self):
-        generator = self.start_outliving_block()
-        with self.assertWarnsRegex(RuntimeWarning, "outlived"):
-            next(generator, None)
-        self.assertEqual(self.work(), {"joined"})
-
-    def test_block_that_ends_inside_a_later_one_warns_and_leaves_it_alone(self):
-        generator = self.start_outliving_block()
-        with self.leases.together() as connection, self.assertWarns(RuntimeWarning):
-            connection.execute("INSERT INTO work VALUES ('later')")
-            next(generator, None)
-        self.assertEqual(self.work(), {"joined", "later"})
-
-    def test_unfenced_sql_is_rolled_back_however_the_block_ends(self):
-        def finish(generator):
-            self.assertRaisesRegex(sqlite3.ProgrammingError, "outlived", next, generator)
-
-        for end in finish, lambda generator: generator.close():
-            generator = self.start_outliving_block()
-            self.leases.get("r")  # until then, the SQL would be denied
-            generator.send("unfenced")
-            end(generator)
-            self.assert_usable()
-            self.assertEqual(self.work(), {"joined"})
-
-    @slow
-    def test_collecting_the_block_does_not_disturb_a_call(self):
-        generators = []
-        for outcomes in call_at_each_point(
-            lambda: self.leases.advance("r", len(generators)),
-            lambda: generators[-1].close(),
-            prepare=lambda: generators.append(self.start_outliving_block()),
-            depth=1,
-        ):
-            self.assertIs(outcomes.outer, True, outcomes)
-        generators[-1].close()
+            self.assertEqual(asyncio.run(write()), "written")
 
 
 class Schedule:
@@ -147,11 +187,10 @@ class Schedule:
     Attributes:
         acknowledged: The rows of the blocks that have ended without an exception.
         stale: The rows that a task has inserted after the takeover of its lease.
-        has_overlapped: Whether a task has begun its block while another one's was open.
     """
 
     def __init__(self, test, seed):
-        self.acknowledged, self.stale, self.has_overlapped = set(), set(), False
+        self.acknowledged, self.stale = set(), set()
         self._test = test
         self._random = random.Random(seed)
         self._names = [f"{seed}/{letter}" for letter in "abc"]
@@ -162,7 +201,8 @@ class Schedule:
         while not all(task.done() for task in tasks):
             await asyncio.sleep(0)
             if self._random.random() < 0.5:
-                self._test.leases.get("r")
+                with suppress(RuntimeError):
+                    self._test.leases.get("r")
             if self._random.random() < 0.3:
                 self._take_over(self._random.choice(self._names))
             if not self._in_block:
@@ -186,7 +226,6 @@ class Schedule:
         await self._pause(8)
         block = self._random.choice([table.guard(lease, now=0), sink.transaction(name, 1)])
         rows = [f"{name}/{number}" for number in range(2)]
-        self.has_overlapped |= bool(self._in_block)
         self._in_block.add(name)
         with suppress(*REFUSALS, InterruptedError):
             with block as connection:
@@ -203,27 +242,12 @@ class Schedule:
 
 @slow
 class InterleavingTest(SharedTableTestCase):
-    def play_schedules(self, action):
-        """Yield each schedule's seed, the schedule, its stored rows, and whether it warned."""
+    def test_every_block_is_atomic_and_fenced(self):
         self.rival = self.table(timeout=0)
         for seed in range(SCHEDULES):
             schedule = Schedule(self, seed)
-            with recorded_warnings(action) as recorded:
-                asyncio.run(schedule.run())
+            asyncio.run(schedule.run())
             stored = {row for row in self.work() if row.startswith(f"{seed}/")}
-            yield seed, schedule, stored, bool(recorded)
-
-    def test_with_the_filter_every_block_is_atomic_and_fenced(self):
-        for seed, schedule, stored, _ in self.play_schedules("error"):
             self.assertEqual(stored, schedule.acknowledged, seed)
             self.assertEqual(stored & schedule.stale, set(), seed)
-
-    def test_without_it_only_overlapping_blocks_warn_and_none_commits_a_stale_write(self):
-        wrong_results = 0
-        for seed, schedule, stored, has_warned in self.play_schedules("always"):
-            self.assertLessEqual(has_warned, schedule.has_overlapped, seed)
-            self.assertEqual(stored & schedule.stale, set(), seed)
-            if stored != schedule.acknowledged:
-                self.assertTrue(has_warned, seed)
-                wrong_results += 1
-        self.assertGreater(wrong_results, 0)
+        self.assertGreater(len(self.work()), SCHEDULES)

@@ -256,10 +256,62 @@ class SinkTransactionTest(DatabaseTest):
             "UPDATE sink SET fence = 9",
             "SELECT 1",
         ):
-            with self.assertRaisesRegex(sqlite3.DatabaseError, "not authorized"):
+            with self.assertRaisesRegex(sqlite3.ProgrammingError, "block has ended"):
                 connection.execute(sql, (2,) * sql.count("?"))
+            with self.assertRaisesRegex(sqlite3.DatabaseError, "not authorized"):
+                sqlite3.Cursor(connection).execute(sql, (2,) * sql.count("?"))
         self.assertEqual(self.fenced_sink.write("r", 1, "v"), "written")
         self.assertEqual(self.work_rows(), [(1, "done")])
+
+    def test_cached_statement_is_refused_after_sqlite_has_rolled_back(self):
+        insert = "WITH new (id) AS (VALUES (?)) INSERT OR ROLLBACK INTO work SELECT id, '' FROM new"
+        with self.assertRaises(sqlite3.ProgrammingError):
+            with self.fenced_sink.transaction("r", 1) as connection:
+                cursor = connection.execute(insert, [1])
+                self.assertRaises(sqlite3.IntegrityError, connection.execute, insert, [1])
+                for each in connection, cursor:
+                    for call in (
+                        partial(each.execute, insert, [2]),
+                        partial(each.executemany, insert, [[2]]),
+                    ):
+                        self.assertRaisesRegex(sqlite3.ProgrammingError, "rolled back", call)
+        self.assertEqual(self.work_rows(), [])
+
+    def test_attached_file_can_be_read_but_not_written(self):
+        other = self.connect(self.folder / "other.db")
+        other.execute("CREATE TABLE item AS SELECT 1 AS id")
+        with self.fenced_sink.together() as connection:
+            connection.execute("ATTACH ? AS other", [str(self.folder / "other.db")])
+            connection.execute("PRAGMA other.table_info(item)").fetchall()
+            connection.execute("CREATE TEMP TABLE copy AS SELECT * FROM other.item")
+            connection.execute("INSERT INTO work SELECT id, 'copied' FROM copy")
+        for sql in (
+            "INSERT INTO other.item VALUES (2)",
+            "DELETE FROM item",
+            "ALTER TABLE other.item ADD COLUMN more",
+            "CREATE TABLE other.more (id)",
+            "PRAGMA other.user_version = 1",
+        ):
+            with self.subTest(sql), self.assertRaisesRegex(sqlite3.Error, "attached file"):
+                with self.fenced_sink.together() as connection:
+                    connection.execute(sql)
+        self.assertEqual(self.work_rows(), [(1, "copied")])
+
+    def test_attached_memory_can_be_written(self):
+        with self.fenced_sink.together() as connection:
+            connection.execute("ATTACH ':memory:' AS scratch")
+            connection.execute("CREATE TABLE scratch.item AS SELECT 1 AS id")
+            connection.execute("INSERT INTO work SELECT id, 'copied' FROM item")
+        self.assertEqual(self.work_rows(), [(1, "copied")])
+
+    def test_backup_is_refused(self):
+        def give_up(*_):
+            self.fail("the backup waits for the block")
+
+        target = self.connect(self.folder / "copy.db")
+        with self.fenced_sink.together() as connection:
+            with self.assertRaisesRegex(sqlite3.ProgrammingError, "another connection"):
+                connection.backup(target, progress=give_up)
 
     def test_abandoned_block_is_rolled_back(self):
         block = self.fenced_sink.transaction("r", 1)

@@ -40,7 +40,7 @@ class SystemCallTest(HoldTestCase):
         self.addCleanup(signal.alarm, 0)
         signal.alarm(10)
         self.assertEqual(
-            [file_digest(path) for path in (link, pipe, self.folder)], [swap.UNREADABLE] * 3
+            [file_digest(path) for path in (link, pipe, self.folder)], [swap.NOT_A_FILE] * 3
         )
 
     @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "it requires Linux")

@@ -23,7 +23,6 @@ from leasekit import (
     sql,
     status,
 )
-from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.urls import locate
 from leasekit.lease.client import LeaseClient
 from leasekit.sql import coroutines
@@ -258,10 +257,11 @@ class EndOfWorkTest(SqlTestCase):
             close(session)
             closed.append(session)
 
-        close, closed = LazySession.close, []
         with self.failing_hold() as held:
             self.app.call("fence", held)
-        with mock.patch.object(LazySession, "close", close_slowly):
+            session_type = type(held._gate.session.owner_session)
+        close, closed = session_type.close, []
+        with mock.patch.object(session_type, "close", close_slowly):
             self.assertRaises(LeaseLost, self.app.call, "record_once", held, "late")
         self.assertTrue(closed)
 

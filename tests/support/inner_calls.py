@@ -37,11 +37,9 @@ def _call_at_new_point(outer, inner, visited, depth):
 
     def profile(frame, event, _):
         is_yield = event == "return" and frame.f_code.co_flags & inspect.CO_GENERATOR
-        if event not in ("call", "return", "c_return") or is_yield or not _is_library(frame):
+        if event not in ("call", "return", "c_return") or is_yield or not is_library(frame):
             return
-        frames = list(filter(_is_library, _stack(frame)))
-        if any(each.f_code.co_name == "_authorize" for each in frames):  # a documented limit
-            return
+        frames = list(filter(is_library, _stack(frame)))
         point = event, *((each.f_code, each.f_lasti) for each in itertools.islice(frames, depth))
         if point not in visited:
             visited.add(point)
@@ -71,5 +69,5 @@ def _stack(frame):
         frame = frame.f_back
 
 
-def _is_library(frame):
+def is_library(frame):
     return frame.f_globals.get("__name__", "").partition(".")[0] in ("leases", "leasekit")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import sqlite3
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 
 from leasekit.backends.base import LIBPQ_IN_ERROR, Dialect, Parameters, Row
+from leases import suppress_errors
 
 ENGINES: Final = "sqlite", "postgresql"
 MIN_SQLITE_VERSION: Final = 3, 35  # for RETURNING
@@ -104,7 +104,8 @@ class Adapter(ABC):
         try:
             return await operation()
         except Exception:
-            with suppress(Exception):  # the connection is broken, or `abort` fails on purpose
+            # The connection is broken, or `abort` fails on purpose.
+            with suppress_errors(Exception):
                 await self.abort()
             raise
 

@@ -5,7 +5,6 @@ import itertools
 import os
 import signal
 import sqlite3
-import warnings
 from contextlib import ExitStack, closing
 from unittest import mock
 
@@ -92,20 +91,18 @@ class LeaseTableTest(SweepTestCase):
             self.assertIsInstance(outcomes.inner, bool if is_completed else RuntimeError, outcomes)
             self.assertIsNot(outcomes.inner, False, outcomes)
 
-    def test_only_another_task_is_warned_before_complete_joins_a_block(self):
+    def test_complete_of_another_task_cannot_join_a_block(self):
         async def complete():
             return self.table.complete(self.inner, "done", now=0)
 
         async def main():
             with self.table.guard(self.outer, now=0):
                 self.assertIs(self.table.complete(self.outer, "done", now=0), True)
-                with self.assertRaises(RuntimeWarning):
+                with self.assertRaisesRegex(RuntimeError, "suspended"):
                     await asyncio.create_task(complete())
 
         self.claim_both()
-        with warnings.catch_warnings():
-            warnings.filterwarnings("error", "another task has a", RuntimeWarning)
-            asyncio.run(main())
+        asyncio.run(main())
         self.assertEqual([row.result for row in self.lease_rows()], [None, "done"])
 
 

@@ -8,6 +8,8 @@ import threading
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import product
 from typing import Any
 from unittest import mock
 
@@ -25,6 +27,7 @@ from tests.integration.support.postgres import (
     PostgresTestCase,
     commit_reply_proxy,
 )
+from tests.support.interrupts import time_out_at_each_point
 
 
 class SinkTransactionTest(PostgresTestCase):
@@ -41,30 +44,40 @@ class SinkTransactionTest(PostgresTestCase):
             for statement in statements:
                 connection.execute(statement)
 
-    def test_ending_the_transaction_in_sql_is_detected(self) -> None:
-        for epoch, (ending, committed_rows, fence) in enumerate(
-            [
-                ("COMMIT", 1, 2),
-                ("COMMIT; BEGIN", 1, 3),
-                ("COMMIT AND CHAIN", 1, 4),
-                ("ROLLBACK", 0, 4),
-                ("ROLLBACK; BEGIN", 0, 4),
-                ("ROLLBACK AND CHAIN", 0, 4),
-            ],
-            start=2,
-        ):
-            with self.subTest(ending):
-                before = len(self.documents(self.sink_schema))
-                with self.assertRaisesRegex(psycopg.ProgrammingError, "end its own transaction"):
-                    self.run_block(epoch, INSERT_DOCUMENT, ending, "SELECT 1")
-                self.assertEqual(len(self.documents(self.sink_schema)), before + committed_rows)
-                self.assertEqual(self.store.get("report"), SinkRow("report", fence, 0, 0, None))
+    def test_ending_the_transaction_in_sql_commits_nothing(self) -> None:
+        for verb, rest in product(("COMMIT", "END", "ROLLBACK"), ("", "; BEGIN", " AND CHAIN")):
+            with self.subTest(verb + rest):
+                with self.assertRaisesRegex(psycopg.ProgrammingError, "^a guard.*own transaction"):
+                    self.run_block(2, INSERT_DOCUMENT, verb + rest, "SELECT 1")
+                self.assertEqual(self.documents(self.sink_schema), [])
+                self.assertEqual(self.store.get("report"), SinkRow("report", 1, 0, 0, None))
 
-    def test_statements_after_an_explicit_commit_are_rolled_back(self) -> None:
+    def test_script_is_refused_after_the_transaction_has_ended(self) -> None:
         insert = INSERT_DOCUMENT.replace("document", f'"{self.sink_schema}".document')
-        with self.assertRaises(psycopg.ProgrammingError):
-            self.run_block(2, insert, "COMMIT", insert, insert)
+        for ending in "COMMIT", "ROLLBACK":
+            with self.assertRaises(psycopg.ProgrammingError):
+                with self.store.transaction("report", 2) as connection:
+                    with suppress(psycopg.ProgrammingError):
+                        connection.execute(ending)
+                    connection.execute(f"{insert}; COMMIT")
+            self.assertEqual(self.documents(self.sink_schema), [])
+
+    def test_connection_is_refused_while_its_block_is_suspended(self) -> None:
+        def open_and_yield():
+            with self.store.transaction("report", 2) as connection:
+                with ThreadPoolExecutor(1) as pool:
+                    pool.submit(connection.execute, INSERT_DOCUMENT).result()
+                yield connection
+
+        for connection in open_and_yield():
+            self.assertRaisesRegex(RuntimeError, "suspended", connection.execute, INSERT_DOCUMENT)
         self.assertEqual(self.documents(self.sink_schema), ["a"])
+
+    def test_timeout_at_any_point_ends_the_block(self) -> None:
+        with FencedSink(self.sink_schema, timeout=0.5) as rival:
+            for place in time_out_at_each_point(lambda: self.run_block(1, "SELECT 1")):
+                self.assertEqual(rival.seal("report", 1), "replay", place)
+                self.assertEqual(self.store.seal("report", 1), "replay", place)
 
     def test_commit_and_rollback_methods_abort_the_block(self) -> None:
         for method in ("commit", "rollback"):
@@ -76,13 +89,13 @@ class SinkTransactionTest(PostgresTestCase):
             self.assertEqual(self.documents(self.sink_schema), [])
             self.assertEqual(self.store.get("report"), SinkRow("report", 1, 0, 0, None))
 
-    def test_connection_settings_changed_after_a_rollback_are_reset(self) -> None:
-        with self.assertRaises(KeyError):
+    def test_connection_settings_changed_after_a_rollback_do_not_persist(self) -> None:
+        with self.assertRaises(psycopg.ProgrammingError):
             with self.store.transaction("report", 2) as connection:
                 connection.execute("ROLLBACK")
-                connection.isolation_level = psycopg.IsolationLevel.SERIALIZABLE
-                connection.autocommit = True
-                raise KeyError
+                with suppress(psycopg.ProgrammingError):
+                    connection.isolation_level = psycopg.IsolationLevel.SERIALIZABLE
+                    connection.autocommit = True
         with self.store.transaction("report", 2) as connection:
             isolation = connection.execute("SHOW transaction_isolation").fetchone()
         self.assertEqual(isolation, ("read committed",))
@@ -219,7 +232,8 @@ class CompleteInGuardTest(PostgresTestCase):
             with self.subTest(ending):
                 with self.assertRaisesRegex(psycopg.ProgrammingError, "end its own transaction"):
                     with self.table.guard(self.held, now=0) as connection:
-                        connection.execute(ending)
+                        with suppress(psycopg.ProgrammingError):
+                            connection.execute(ending)
                         self.assertRaises(psycopg.ProgrammingError, self.complete)
                         connection.execute(ending)  # a COMMIT would persist any stray write
                 self.assertEqual(self.committed_state(), ([None], []))
