@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Final
 
-from leasekit.backends.storage_risks import redirect_warning
 from leasekit.backends.suspension import defer_suspension
 from leasekit.cli.display.messages import describe_error, flush_output, print_message
 from leasekit.cli.display.verbose import printing_events
@@ -77,7 +76,7 @@ def _run(argv: Sequence[str]) -> int:
     """Run a subcommand, and turn its exceptions into messages and exit statuses."""
     try:
         try:
-            with defer_suspension(), printing_events(), redirect_warning(print_message):
+            with defer_suspension(), printing_events():
                 return _dispatch(argv)
         finally:
             flush_output()

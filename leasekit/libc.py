@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from leasekit.mounts import mount_type
+from leases import mount_type
 
 V9FS_MAGIC: Final = 0x01021997
 
@@ -31,7 +31,8 @@ def call_libc(function: str, *args: int | bytes | bytearray) -> int:
 
 def file_system_type(path: str) -> int:
     """Return `f_type`, the first field of `struct statfs`. Raise OSError if it is unknown."""
-    if mount_type(os.stat(path).st_dev) == "9p":  # statfs can report the server's file system
+    file = os.stat(path)
+    if mount_type(file.st_ino, file.st_dev) == "9p":  # statfs can report the server's file system
         return V9FS_MAGIC
     status = bytearray(512)  # larger than the structure on any architecture
     call_libc("statfs", os.fsencode(path), status)

@@ -12,6 +12,8 @@ from leasekit.jobs.schema import DEFAULT_QUEUE
 from tools.entries import Entry, Row, Section
 
 MAX_SIGNATURE_WIDTH = 88
+# The docstring of the module `leases` describes these once, for all its functions.
+COMMON_ARGUMENTS = {"epoch", "lease", "leases", "now", "owner", "resource", "sink", "ttl"}
 # Internal names that appear in public signatures, and what they mean to a caller.
 PUBLIC_SPELLINGS = {
     "DatabaseArgument": "str | os.PathLike[str] | Database | None",
@@ -52,8 +54,8 @@ def read_entries(
     """Yield the entry of a function or an attribute, or those of a class and its methods.
 
     With `strict`, every parameter and return value must be documented, unless one line describes
-    the whole function. `documented` has the paths of the classes that have entries of their own,
-    whose methods a subclass does not repeat.
+    the whole function. In `leases`, prose can do that. `documented` has the paths of the classes
+    that have entries of their own, whose methods a subclass does not repeat.
     """
     is_method = item.parent is not None and item.parent.is_class
     yield Entry(path, title, level, _declaration(item), list(read_sections(item)), is_method)
@@ -121,10 +123,13 @@ def _check_complete(item: griffe.Object) -> None:
         raise IncompleteDocumentation(f"{item.path} has no parameter {min(unknown)!r}")
     if "NamedTuple" in map(str, getattr(item, "bases", ())):
         actual |= item.attributes.keys()
+    allows_prose = item.is_function and item.module.path == "leases"
+    if allows_prose and item.docstring:
+        arguments |= COMMON_ARGUMENTS | set(re.findall(r"`(\w+)`", item.docstring.value))
     if missing := actual - arguments - attributes:
         raise IncompleteDocumentation(f"{item.path} does not document {min(missing)!r}")
     returns_value = isinstance(item, griffe.Function) and str(item.returns) != "None"
-    if returns_value and not sections.keys() & {"returns", "yields"}:
+    if returns_value and not (allows_prose or sections.keys() & {"returns", "yields"}):
         raise IncompleteDocumentation(f"{item.path} does not document its return value")
 
 

@@ -296,5 +296,6 @@ class Model:
     ) -> tuple[list[Finding], Snapshot, Snapshot]:
         """Run `reconcile`, and return its findings and the resulting snapshots."""
         snapshots = {"leases": leases, "sink": sink}
-        findings = reconcile(*self.world.proxies("operator", snapshots, tick=0, events=[]))
+        tables = self.world.proxies("operator", snapshots, tick=0, events=[])
+        findings = reconcile(*tables, margin=1000)  # the default depends on the time
         return findings, snapshots["leases"], snapshots["sink"]

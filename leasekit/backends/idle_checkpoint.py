@@ -14,13 +14,17 @@ from __future__ import annotations
 
 import sqlite3
 import struct
+import sys
 import time
 from contextlib import closing
 from functools import partial
 from typing import Final, NamedTuple
 
 from leasekit.backends.disk_space import lacks_room
-from leases import CONNECT_OPTIONS, FULL_FSYNC, OPEN_WAL, _Database
+from leases import CONNECT_OPTIONS, FULL_FSYNC, OPEN_WAL, WAL_WRITE_LOCK, _Database
+
+if sys.platform != "win32":
+    import fcntl
 
 CHECK_SECONDS: Final = 1.0
 MAX_BACKOFF_SECONDS: Final = 60.0  # a checkpoint can write most of the WAL before it fails
@@ -67,8 +71,10 @@ class IdleCheckpoint:
 
     def close(self) -> None:
         """Clear a lock that an interrupt has left, which would keep the WAL from restarting."""
-        for lock in READ_LOCKS:
-            self._database._locks.release_read_lock(lock)
+        locks = self._database._locks
+        if locks.shm:
+            for lock in READ_LOCKS:
+                locks.shm.release(lock, locks)
 
     def _check(self) -> bool:
         """Checkpoint if necessary. Return whether the very next poll should check again."""
@@ -82,11 +88,16 @@ class IdleCheckpoint:
         # after a large import, and SQLite refuses that during another one.
         if not (was_large and self._has_room(index)):
             return False
-        if self._database._locks.has_other_writer():  # which may be archiving the files
+        if self._has_other_writer():  # which may be archiving the files
             return True
         self._checkpoint()
         # A transaction that began before everything was copied does not restart the WAL.
         return not self._read_index().needs_checkpoint()
+
+    def _has_other_writer(self) -> bool:
+        """Return whether another program's connection is known to hold the write lock."""
+        shm = self._database._locks.shm
+        return shm is not None and shm.find_holder(fcntl.F_RDLCK, WAL_WRITE_LOCK) is not None
 
     def _has_room(self, index: _WalIndex) -> bool:
         """Return whether the copy may fit. One that fails would leave the disk full."""
@@ -129,8 +140,10 @@ class IdleCheckpoint:
         lock = max(marks, key=marks.__getitem__)
         locks = self._database._locks
         try:
+            is_locked = not locks.shm or locks.shm.acquire(fcntl.F_RDLCK, lock, locks)
             # Until the slot is locked, another checkpoint can mark it as unused.
-            if locks.protect_read_lock(lock) and lock in self._read_index().read_marks:
+            if is_locked and lock in self._read_index().read_marks:
                 checkpointer.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         finally:
-            locks.release_read_lock(lock)
+            if locks.shm:
+                locks.shm.release(lock, locks)

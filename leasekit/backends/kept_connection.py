@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -11,7 +12,7 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session
 from leasekit.backends.retry import is_transient, retry_briefly
 from leasekit.backends.sqlite import SQLiteSession
 from leasekit.errors import ServerError
-from leases import FILE_REPLACED, suppress_errors
+from leases import FILE_REPLACED, describe_shared_mount, suppress_errors
 
 LIST_OWN_TABLES: Final[Query] = "SELECT 1 FROM {tables} WHERE name IN ('lease', 'sink')", {}
 
@@ -47,7 +48,7 @@ class KeptConnection:
         if self._backend.is_server:
             return self.connected_backend().read(*queries)
         session = self._usable_session()
-        if session is None and self._has_tables():
+        if session is None and self._has_tables() and not self._is_on_shared_mount():
             with suppress(PermissionError):  # this user can only read
                 session = self._open_session()
         if isinstance(session, SQLiteSession) and len(queries) == 1:
@@ -97,3 +98,7 @@ class KeptConnection:
     def _has_tables(self) -> bool:
         """Return whether opening a session would create nothing."""
         return self._backend.exists() and len(self._backend.read(LIST_OWN_TABLES).results[0]) == 2
+
+    def _is_on_shared_mount(self) -> bool:
+        """Return whether a session would be refused. A report works without one."""
+        return bool(describe_shared_mount(os.path.realpath(self._backend.address)))

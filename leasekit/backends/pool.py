@@ -33,7 +33,6 @@ from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.kept_connection import KeptConnection
 from leasekit.backends.retry import is_transient
 from leasekit.backends.spool import RowSpool
-from leasekit.backends.storage_risks import warn_if_new_and_shared
 from leasekit.backends.urls import locate
 from leasekit.concurrency.threads import start_with_signals_blocked
 
@@ -248,8 +247,6 @@ class PooledBackend:
 
     def call(self, operation: Callable[[Session], _Result]) -> _Result:
         """Call `operation` with a kept session, possibly on another thread."""
-        if not self.is_server:  # if that thread logged, it could wait for a lock of the caller
-            warn_if_new_and_shared(self.address)
         return self._run(lambda connection: connection.call(operation))
 
     def try_submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result] | None:

@@ -12,7 +12,7 @@ from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.redaction import redact_url
-from leases import PASSWORD_PATTERN, expand_home, is_connection_string
+from leases import PASSWORD_PATTERN, check_new_file_name, expand_home, is_connection_string
 
 DB_VARIABLE: Final = "LEASES_DB"
 POSTGRES_URL: Final = r"postgres(ql)?(:|\+\w+://)"
@@ -66,6 +66,7 @@ def locate(db: DatabaseArgument = None) -> Backend:
     if source == DB_VARIABLE and not os.path.isabs(path):
         examples = "/data/jobs.db, ~/jobs.db or sqlite:////data/jobs.db"
         raise ValueError(f"{DB_VARIABLE} must be an absolute path, such as {examples}")
+    check_new_file_name(path)
     return SQLiteBackend(os.path.abspath(path))
 
 

@@ -11,6 +11,7 @@ from typing import Final, Generic, TypeVar
 
 from leasekit.etcd.client import Client, Doubt, EtcdError
 from leases import (
+    STALE,
     Lease,
     LeaseRow,
     Outcome,
@@ -30,6 +31,7 @@ _Result = TypeVar("_Result")
 _Row = TypeVar("_Row", LeaseRow, SinkRow)
 
 PAGE_ROWS: Final = 10  # etcd limits a response only by row count, and one value can be 1.5 MiB
+LARGE_RANGE_ROWS: Final = 200
 
 
 class _EtcdTable(Client, Generic[_Row]):
@@ -53,18 +55,25 @@ class _EtcdTable(Client, Generic[_Row]):
         Same contract as `rows` in `leases`. Rows are fetched 10 at a time, so the result is not a
         snapshot. `timeout` applies to each fetch.
         """
+        # etcd counts every key of a range, even beyond the limit. Each request therefore covers
+        # only a prefix of `start`, which grows while its range is large, and shrinks after its end.
         start = self._key("")
-        end = start.removesuffix(b"\0") + b"\x01"  # the first key after this table's keys
-        while True:
+        prefix_length = min_length = len(start)
+        while prefix_length >= min_length:
+            end = start[: prefix_length - 1] + bytes([start[prefix_length - 1] + 1])
             body = {"key": _base64(start), "range_end": _base64(end), "limit": PAGE_ROWS}
-            page = self._request("range", body, self._start_call()).get("kvs")
-            if not page:
-                return
-            for pair in page:
+            reply = self._request("range", body, self._start_call())
+            for pair in reply.get("kvs", ()):
                 row, _write_id = self._parse(pair)
                 yield row
                 self._start_call()  # the caller may have closed the table
-            start = b64decode(page[-1]["key"]) + b"\0"
+            if reply.get("more"):
+                start = b64decode(reply["kvs"][-1]["key"]) + b"\0"
+                if int(reply["count"]) > LARGE_RANGE_ROWS:
+                    prefix_length += 1
+            else:
+                start = end
+                prefix_length -= 1
 
     def _update(
         self, resource: str, decide: Callable[[_Row | None], tuple[_Result, _Row | None]]
@@ -309,7 +318,7 @@ class FencedSink(_EtcdTable[SinkRow]):
                 return "sealed", SinkRow(resource, fence=epoch, epoch=0, seq=0, value=None)
             if epoch > row.fence:
                 return "sealed", row._replace(fence=epoch)
-            return "replay" if epoch == row.fence else "stale", None
+            return "replay" if epoch == row.fence else STALE, None
 
         return self._update(resource, decide)
 

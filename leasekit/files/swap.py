@@ -18,8 +18,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
 
-from leasekit.mounts import mount_type
-from leases import opened, raise_if_interrupt
+from leases import NETWORK_FILE_SYSTEMS, mount_type, opened, raise_if_interrupt
 
 EMPTY_DIGEST: Final = sha256().digest()
 # `file_digest` returns these in place of a digest.
@@ -43,7 +42,6 @@ SYS_RENAMEAT2: Final = {
     ("ppc64le", 64): 357,
     ("s390x", 64): 347,
 }
-NETWORK_FILE_SYSTEMS: Final = "nfs", "nfs4", "cifs", "smb3"
 
 
 def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
@@ -153,4 +151,5 @@ def has_writer(file: IO[bytes]) -> bool:
 
 def _is_remote(file: IO[bytes]) -> bool:
     """Return whether Linux lists the file's device as an NFS or SMB mount."""
-    return mount_type(os.fstat(file.fileno()).st_dev) in NETWORK_FILE_SYSTEMS
+    status = os.fstat(file.fileno())
+    return mount_type(status.st_ino, status.st_dev) in NETWORK_FILE_SYSTEMS

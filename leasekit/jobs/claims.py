@@ -79,8 +79,8 @@ def take_turns(
 
 def _parse_candidate(row: Row, queue: str) -> Candidate:
     _rank, _since, _number, payload_bytes, payload, *columns = row
-    job, _ = parse_job(columns)
-    return Candidate(job, payload_bytes, payload, queue)
+    job, (floor,) = parse_job(columns)
+    return Candidate(job._replace(floor=floor) if floor else job, payload_bytes, payload, queue)
 
 
 def claim_batch(

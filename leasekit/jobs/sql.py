@@ -171,7 +171,8 @@ UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
 # fetches a longer payload separately, once it knows which jobs fit in its batch.
 MAX_INLINE_BYTES: Final = 4096
 LOCK_NEXT_JOBS: Final = f"""
-{{frequent}} SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name)
+{{frequent}} SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name),
+    {statements.FLOOR}
 FROM (
     SELECT -priority AS rank, ready_at AS since, number,
         coalesce({{ascii_length}}(payload), 0) AS payload_bytes,

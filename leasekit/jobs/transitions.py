@@ -58,6 +58,7 @@ class JobRecord(NamedTuple):
     sink: SinkRow  # has fence 0 if there is no row
     ready_at: int = 0  # when a ready job became due; orders the jobs of one priority
     open_intent: int = OpenIntent.NONE  # derived from the effect table
+    floor: int = 0  # see `rules.grant`; only a claim reads it
 
     def is_held_by(self, lease: Lease) -> bool:
         """Return whether `lease` is the job's latest lease. It may have expired."""
@@ -133,7 +134,7 @@ def claim(
         given_up = give_up(job, now, reason if reason.text else NO_ATTEMPTS)
         return given_up._replace(attempt=attempt, staging_dir=job.staging_dir)
     try:
-        granted = rules.grant(job.lease, job.sink, worker, now, ttl_ms)
+        granted = rules.grant(job.lease, job.sink, worker, now, ttl_ms, job.floor)
     except OverflowError as error:
         return give_up(job, now, decode_reason(str(error)))
     if granted is None:

@@ -29,7 +29,7 @@ LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {na
 """
 GET_LEASE_AND_FENCE: Final = f"""
 SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), result,
-    coalesce(fence, 0) {FROM_NAME}
+    coalesce(fence, 0), {statements.FLOOR} {FROM_NAME}
 """
 
 
@@ -41,8 +41,8 @@ def claim(
     Return the lease, with a deadline by this machine's clock, and the event for its start.
     """
 
-    def grant(old: LeaseRow, sink: SinkRow, now: int) -> tuple[LeaseRow, SinkRow]:
-        if granted := rules.grant(old, sink, owner, now, ttl_ms):
+    def grant(old: LeaseRow, sink: SinkRow, floor: int, now: int) -> tuple[LeaseRow, SinkRow]:
+        if granted := rules.grant(old, sink, owner, now, ttl_ms, floor):
             return granted
         if old.result is not None:
             raise Done(resource, old.result)
@@ -51,7 +51,7 @@ def claim(
 
     query: Query = GET_LEASE_AND_FENCE, {"name": resource}
     now, results = session.read(query)
-    row, _ = _parse(resource, results)
+    row, *_ = _parse(resource, results)
     if row.result is not None:  # the caller may be repeating a hold whose completion got no reply
         now, results = session.read_replicated(query)
     grant(*_parse(resource, results), now)  # a refused claim takes no write lock
@@ -60,8 +60,8 @@ def claim(
     while True:
         deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
         with limit, session.transaction(query) as transaction:
-            old, sink = _parse(resource, transaction.results)
-            new, sealed = grant(old, sink, transaction.now)
+            old, sink, floor = _parse(resource, transaction.results)
+            new, sealed = grant(old, sink, floor, transaction.now)
             statements.seal_and_save(transaction, old, new, sealed)
             event = start_event(old, new, transaction.now)
             if recorder:
@@ -82,10 +82,10 @@ def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
     transact(session, [(GET_LEASE, {"name": lease.resource})], apply)
 
 
-def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow]:
-    """Parse GET_LEASE_AND_FENCE. Of the sink's row, only the fence is known."""
-    (((*lease, fence),),) = results
-    return LeaseRow(resource, *lease), SinkRow(resource, fence, 0, 0, None)
+def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow, int]:
+    """Parse GET_LEASE_AND_FENCE, with the floor. Of the sink's row, only the fence is known."""
+    (((*lease, fence, floor),),) = results
+    return LeaseRow(resource, *lease), SinkRow(resource, fence, 0, 0, None), floor
 
 
 def _to_datetime(deadline_ms: int) -> datetime:

@@ -30,12 +30,15 @@ def is_fenced_off(row: LeaseRow, sink: SinkRow) -> bool:
 
 
 def grant(
-    row: LeaseRow, sink: SinkRow, owner: str, now: int, ttl_ms: int
+    row: LeaseRow, sink: SinkRow, owner: str, now: int, ttl_ms: int, floor: int
 ) -> tuple[LeaseRow, SinkRow] | None:
-    """Lease a free name with a new epoch, and seal the sink. Return None if it is held or done."""
+    """Lease a free name with a new epoch, and seal the sink. Return None if it is held or done.
+
+    `floor` exceeds the epochs that a restore has lost, or is 0.
+    """
     if row.deadline > now or row.result is not None:
         return None
-    epoch = next_epoch(row.resource, row.epoch, sink.fence)
+    epoch = next_epoch(row.resource, row.epoch, max(sink.fence, floor))
     sealed = SinkRow(row.resource, epoch, sink.epoch, sink.seq, sink.value)
     return LeaseRow(row.resource, owner, epoch, now + ttl_ms, None), sealed
 

@@ -78,6 +78,16 @@ def seal_and_save(transaction: Transaction, old: LeaseRow, new: LeaseRow, sink: 
     save(transaction, [(old, new)])
 
 
+# ---- The floor: after a restore, every epoch that a hold or a job gets exceeds this fence, because
+# the backup may lack the name. No caller can use the empty name, and `rows` skips it.
+
+FLOOR_RESOURCE: Final = ""
+FLOOR: Final = f"coalesce((SELECT fence FROM sink WHERE resource = '{FLOOR_RESOURCE}'), 0)"
+RAISE_FLOOR: Final = f"""
+INSERT INTO sink VALUES ('{FLOOR_RESOURCE}', {{now}}, 0, 0, NULL)
+ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence WHERE sink.fence < excluded.fence
+"""
+
 # ---- Renewing on PostgreSQL: one statement for all the leases of a worker, because threads that
 # compute delay each call into the driver. The limit tells the planner how few they are.
 

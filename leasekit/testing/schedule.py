@@ -110,18 +110,17 @@ class Run:
 
 @contextmanager
 def private_database(path: str) -> Iterator[None]:
-    """Create a database, and set LEASES_DB so that a handler cannot add jobs to the real one."""
-    # The backend would warn if it created the file on a shared mount, but nothing else opens it.
-    with closing(sqlite3.connect(path)) as connection:
-        connection.executescript("PRAGMA synchronous = OFF; PRAGMA user_version = 0")
-    previous = os.environ.get(DB_VARIABLE)
-    os.environ[DB_VARIABLE] = path
+    """Set LEASES_DB, so that a handler cannot add jobs to the real database."""
+    # The temporary directory can be on a shared mount, but nothing else opens this file.
+    settings = {DB_VARIABLE: path, "LEASES_ONE_MOUNT": "1"}
+    previous = {name: os.environ[name] for name in settings if name in os.environ}
+    os.environ.update(settings)
     try:
         yield
     finally:
-        os.environ.pop(DB_VARIABLE, None)
-        if previous is not None:
-            os.environ[DB_VARIABLE] = previous
+        for name in settings:
+            os.environ.pop(name, None)
+        os.environ.update(previous)
 
 
 @contextmanager

@@ -104,12 +104,13 @@ class PollTest(IdleCheckpointTestCase):
                 self.application.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
         connect.assert_not_called()
 
+    @requires_linux
     def test_closing_clears_the_lock_of_an_interrupted_checkpoint(self):
         self.table()  # keeps the library's descriptors open
         self.open_session()
         self.write()
         locks = self.session.leases._db._locks
-        with mock.patch.object(locks, "release_read_lock", side_effect=KeyboardInterrupt):
+        with mock.patch.object(locks.shm, "release", side_effect=KeyboardInterrupt):
             self.assertRaises(KeyboardInterrupt, self.poll)
         self.session.close()
         self.assertTrue(self.restarts())
@@ -366,18 +367,18 @@ class WalResetTest(IdleCheckpointTestCase):
 
     @requires_linux
     def test_checkpoint_is_skipped_if_the_readers_slot_was_freed_before_the_second_lock(self):
-        def free_the_slot(locks, lock, protect=leases._OfdLocks.protect_read_lock):
+        def free_the_slot(descriptor, *arguments, acquire=leases._Descriptor.acquire):
             earlier_reader.close()
             copy_directory(self.path)
             self.run_script(APPLICATION, f"{WRITE} PRAGMA wal_checkpoint")
-            return protect(locks, lock)
+            return acquire(descriptor, *arguments)
 
         self.open_session()
         self.write()
         earlier_reader = self.connect()  # takes the first slot, which is never marked as unused
         earlier_reader.executescript("BEGIN; SELECT * FROM page")
         self.write()
-        with mock.patch.object(leases._OfdLocks, "protect_read_lock", free_the_slot):
+        with mock.patch.object(leases._Descriptor, "acquire", free_the_slot):
             with self.before_checkpoint(attempts := mock.Mock()):
                 self.poll()
         attempts.assert_not_called()

@@ -147,7 +147,7 @@ class RetryTest(HoldTestCase):
             fail_twice(FencedSink, "seal"),
             mock.patch.object(FencedSink, "rows", iterate_rows),
         ):
-            self.assertEqual(main(["reconcile", "--quiet"]), 0)
+            self.assertEqual(main(["reconcile", "--quiet", "--margin", "1000"]), 0)
         self.assertEqual(self.rows("SELECT fence FROM sink"), [(1001,)])
 
     def test_calls_share_one_deadline(self):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sqlite3
 import sys
+import time
 from contextlib import closing
 from unittest import mock
 
@@ -207,6 +208,7 @@ class DamageTest(DatabaseTestCase):
 
     def recover(self, omit):
         """Run the commands that `check` prints, except for one of the two alternatives."""
+        started_ms = time.time_ns() // 1_000_000
         self.corrupt_index()
         commands = re.findall(r"(?m)^ {7}(.*)", self.assert_damaged("missing from index"))
         script = "\n".join(command for command in commands if omit not in command)
@@ -214,7 +216,8 @@ class DamageTest(DatabaseTestCase):
         script = f'leases() {{ "{sys.executable}" -m leasekit "$@"; }}\n{script}'
         self.assertEqual(self.leases(script, program=("sh", "-c"))[0], 0)
         self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
-        self.assertEqual(self.query("SELECT epoch FROM lease WHERE owner='worker'"), [(1001,)] * 3)
+        is_raised = f"SELECT epoch >= {started_ms} FROM lease WHERE owner='worker'"
+        self.assertEqual(self.query(is_raised), [(True,)] * 3)
 
     @slow
     def test_printed_steps_work_with_a_backup(self):

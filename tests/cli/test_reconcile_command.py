@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import time
+
+from leasekit import add, forget, hold, work
 from leases import LARGEST, FencedSink, LeaseTable
 from tests.support.commands import CommandTest
 
@@ -20,6 +23,22 @@ class ReconcileTest(CommandTest):
         self.assertIn("Make a new backup", stdout)
         self.assertGreater(self.run_and_get_epoch("a"), max(lost_epochs))
 
+    def test_names_that_the_backup_lacks_start_above_the_floor(self) -> None:
+        def hold_epoch(name: str) -> int:
+            with hold(name, once=True, db=self.db) as held:
+                return held.epoch
+
+        hold_epoch("forgotten")
+        add("job", db=self.db)
+        earliest = time.time_ns() // 1_000_000
+        self.assertEqual(self.run_in_process("reconcile")[0], 0)
+        forget("forgotten", db=self.db)
+        epochs = [hold_epoch("new"), hold_epoch("forgotten")]
+        work(lambda held: epochs.append(held.epoch), db=self.db)
+        self.assertEqual([epoch > earliest for epoch in epochs], [True] * 3)
+        self.assertEqual(self.run_in_process("check")[1], "ok: no damage found\n")
+        self.assertEqual(self.run_in_process("reconcile")[0], 0)
+
     def test_each_inconsistency_is_reported(self) -> None:
         with LeaseTable(self.db) as leases, FencedSink(self.db) as sink:
             sink.seal("older lease", 3)
@@ -28,7 +47,8 @@ class ReconcileTest(CommandTest):
             assert lease
             leases.complete(lease, "x", now=1)
             leases.advance("worn out", LARGEST)
-        lines = [line.split(": ") for line in self.run_in_process("reconcile")[1].splitlines()]
+        output = self.run_in_process("reconcile", "--margin", "1000")[1]
+        lines = [line.split(": ") for line in output.splitlines()]
         names = ["'older\\nfence'", "'older lease'", "'value'", "'value'", "'worn out'"]
         self.assertEqual([line[0] for line in lines[:5]], names)
         self.assertRegex(lines[0][1], "^fence 0 was below the lease epoch; both are now 1004$")

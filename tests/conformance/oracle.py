@@ -236,7 +236,7 @@ def take_over(
     return lease if outcome == "sealed" else None
 
 
-def reconcile(leases: ModelLeaseTable, sink: ModelSink, *, margin: int = 1000) -> list[Finding]:
+def reconcile(leases: ModelLeaseTable, sink: ModelSink, *, margin: int) -> list[Finding]:
     """Raise epochs and fences above any that were granted, and return the inconsistencies."""
     lease_rows = leases.current_rows
     sink_rows = sink.current_rows

@@ -42,7 +42,7 @@ CALLS = {
     "reconcile": (
         "reconcile({leases}, {sink}, margin=1)",
         "reconcile({leases}, {sink}, margin=5)",
-        "reconcile({leases}, {sink})",
+        "reconcile({leases}, {sink}, margin=1000)",
     ),
     "guard": (
         "block({leases}.guard({lease}, {now}), swap, {resource}, {value})",

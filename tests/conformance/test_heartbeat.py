@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import os
 import queue
 import re
@@ -327,7 +328,7 @@ class SQLiteHeartbeatTest(DatabaseTest):
             wraps=threading, Event=SimulatedEvent, TIMEOUT_MAX=threading.TIMEOUT_MAX
         )
         opens = opens or partial(LeaseTable, self.path)
-        with mock.patch.object(leases, "threading", fake_threading):
+        with mock.patch.multiple(leases, threading=fake_threading, FIRST_SLEEP_SECONDS=math.inf):
             with heartbeat(opens, lease, ttl=ttl, clock=clock, **options) as beat:
                 self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
         return pauses
@@ -337,6 +338,34 @@ class SQLiteHeartbeatTest(DatabaseTest):
         self.assertEqual(self.pauses(9), [0.003] * 4)  # a tick is a millisecond
         self.assertEqual(self.pauses(2, tick=1), [1] * 4)  # at least one tick
         self.assertEqual(self.pauses(1, tick=1), [1])
+
+    def test_clock_in_nanoseconds_renews_in_time_with_the_default_tick(self) -> None:
+        main, clock, ttl = threading.current_thread(), self.clock, 30 * 10**9
+
+        class SimulatedEvent(threading.Event):
+            def wait(self, timeout: float | None = None) -> bool:
+                if threading.current_thread() is main:
+                    return super().wait(timeout)
+                clock.now += round((timeout or 0) * 10**9)
+                return False
+
+        table, clock.now = self.table(), 0
+        lease = table.claim("fine", "A", now=0, ttl=ttl)
+        with mock.patch("threading.Event", SimulatedEvent):
+            with heartbeat(table, lease, ttl=ttl, clock=clock, until=10 * ttl) as beat:
+                self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
+        self.assertGreater(beat.lease.deadline, 10 * ttl)
+
+    def test_until_before_the_grant_is_refused(self) -> None:
+        table, self.clock.now = self.table(), 1000
+        lease = table.claim("late", "A", now=1000, ttl=600)
+        beat = partial(heartbeat, table, lease, clock=self.clock)
+        with self.assertRaisesRegex(ValueError, "before the lease was"), beat(ttl=600, until=999):
+            self.fail("the block ran")
+        with beat(ttl=60, until=1200):  # the claim had a longer ttl
+            self.clock.now = 1100
+        with beat(ttl=600, until=1050):  # it has passed since
+            pass
 
     def test_clock_that_briefly_jumps_back_does_not_delay_renewal(self) -> None:
         for ttl, pause in (9, 0.003), (3, 0.001):

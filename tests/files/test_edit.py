@@ -25,6 +25,7 @@ from leasekit.files import swap
 from leases import LeasesError
 from tests.files.fixtures import EditTestCase
 from tests.output.fixtures import IS_ROOT, USER
+from tests.support.core import mounted_as
 from tests.support.holds import run_empty_block, write_output
 
 INVALID_RENAME_FLAGS = 99  # renameat2 fails with EINVAL, as on a file system without exchange
@@ -296,17 +297,11 @@ class LinuxVariantTest(EditTestCase):
                 raise OSError(errno.EAGAIN, "no delegation")
             return real(file, command, argument)
 
-        device = self.file.stat().st_dev
-        mounts = self.folder / "mountinfo"
-        for file_system in "", "ext4", "nfs4", "cifs":  # the first has no mount table
-            if file_system:
-                mounts.write_text(
-                    "1 1 999:9 / /other rw - nfs4 server:/ rw\n"
-                    f"2 1 {os.major(device)}:{os.minor(device)} / / rw - {file_system} x rw\n"
-                )
+        for file_system in "ext4", "nfs4", "cifs":
             self.file.write_text("old")
             with (
-                mock.patch("leasekit.mounts.MOUNTINFO", mounts),
+                mounted_as(file_system, self.folder),
+                mock.patch.dict(os.environ, LEASES_ONE_MOUNT="1"),
                 mock.patch("fcntl.fcntl", refuse_file_lease),
                 suppress(Changed),
                 edit(self.file) as held,

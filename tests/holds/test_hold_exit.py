@@ -146,6 +146,7 @@ class CompletionTest(HoldTestCase):
 
             return wrapper
 
+        run_empty_block(hold("tables"))  # creating them can sync the lease database
         with (
             mock.patch("os.fsync", sync),
             mock.patch("os.replace", recording("replace", os.replace)),

@@ -132,7 +132,7 @@ def decide(decision, row, sink, lease, now):
     if decision == "revoke":
         return rules.revoke(row, sink) if row.result is None else (row, sink)
     if decision != "write_and_complete":
-        return rules.grant(row, sink, lease.owner, now, TTL_MS) or (row, sink)
+        return rules.grant(row, sink, lease.owner, now, TTL_MS, floor=0) or (row, sink)
     try:
         return rules.write_and_complete(row, sink, lease, lease.epoch, now)
     except LeaseLost:

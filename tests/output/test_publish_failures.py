@@ -15,8 +15,9 @@ from unittest import mock
 
 from leasekit import add, cancel, coroutines, edit, hold
 from leasekit.concurrency.timer import SharedTimer
-from leasekit.output import durability, publish
+from leasekit.output import publish
 from leases import LeaseLost
+from tests.core.helpers import on_platform
 from tests.support.commands import CommandTest
 from tests.support.holds import clock_ahead, write_output
 from tests.support.queues import QueueTestCase
@@ -211,8 +212,8 @@ class FullSyncTest(PublishTestCase):
             return fcntl(descriptor, command, *args)
 
         self.publish(
-            mock.patch.object(durability, "sys", platform="darwin"),
-            mock.patch.multiple("fcntl", create=True, F_FULLFSYNC=F_FULLFSYNC, fcntl=model),
+            on_platform("darwin"),
+            mock.patch("fcntl.fcntl", model),
         )
 
     def test_file_is_flushed_before_the_rename_and_directory_after(self) -> None:

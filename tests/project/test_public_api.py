@@ -22,6 +22,7 @@ from tests.support.releases import LATEST_RELEASE, RELEASES, extract_release
 from tests.support.slow import slow
 
 POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
+ANNOUNCED_CHANGES = ("leases:reconcile: margin has another default",)  # see upgrade.md
 KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
 
 
@@ -110,7 +111,7 @@ class ReleasedExportsTest(unittest.TestCase):
                 elif parameters is not None:
                     found = incompatibilities(parameters, current[name] or [])
                     problems += [f"{version} {name}: {problem}" for problem in found]
-        self.assertEqual(problems, [])
+        self.assertEqual([each for each in problems if not each.endswith(ANNOUNCED_CHANGES)], [])
         self.assertLessEqual({"leasekit.sql:fence", "leasekit.sql.coroutines:fence"}, set(old))
 
 

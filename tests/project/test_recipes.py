@@ -6,6 +6,7 @@ import asyncio
 import doctest
 import os
 import sqlite3
+import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -119,7 +120,7 @@ class RetryRecipeTest(RecipeTest):
     def test_crashes_count_as_attempts(self) -> None:
         for tick in (0, 10, 20):
             self.tick = tick
-            self.assertIsNotNone(self.take("crashing worker"))
+            self.assertRaises(SystemExit, self.attempt, lambda lease: sys.exit())
         self.tick = 30
         self.attempt(lambda lease: self.fail("the job ran after its last attempt"))
         given_up = "given up: RuntimeError('the last attempt did not finish')"
@@ -137,11 +138,19 @@ class RetryRecipeTest(RecipeTest):
         )
 
     def test_stale_worker_failure_does_not_affect_its_successor(self) -> None:
-        lease = self.take("A")
-        self.tick = 10
-        self.take("B")
-        self.call("attempt", self.leases, lease, self.failing_work)
+        def stall_and_fail(lease: Lease) -> str:
+            self.tick = 10
+            self.take("B")
+            return self.failing_work(lease)
+
+        self.attempt(stall_and_fail)
         self.assertEqual(self.stored(), [("r", "B", 2, 20, None)])
+
+    def test_restore_uses_up_no_attempt(self) -> None:
+        self.attempt(self.failing_work)
+        reconcile(self.leases, self.fenced_sink)
+        self.attempt(lambda lease: "x")
+        self.assertEqual(self.stored("SELECT result FROM lease"), [("x",)])
 
 
 class BatchRecipeTest(RecipeTest):
@@ -202,7 +211,7 @@ class CleanupRecipeTest(RecipeTest):
 
     def test_reconcile_recreates_a_deleted_job_as_unfinished(self) -> None:
         self.call("delete_completed", self.path, 21)
-        reconcile(self.leases, self.fenced_sink)
+        reconcile(self.leases, self.fenced_sink, margin=1000)
         self.assertEqual(self.stored(), [("r", "", 1002, 0, None)])
 
 

@@ -10,6 +10,11 @@ from tests.sql.support import SqlTestCase
 
 
 class DurabilityTest(SqlTestCase):
+    def setUp(self):
+        super().setUp()
+        with self.hold("tables", once=True) as held:  # creating them can sync the lease database
+            self.app.write(held, "tables")
+
     def configure(self, journal_mode, synchronous):
         self.app.execute(f"PRAGMA journal_mode = {journal_mode}")
         self.app.execute(f"PRAGMA synchronous = {synchronous}")

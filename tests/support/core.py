@@ -17,7 +17,7 @@ import threading
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent import futures
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -271,3 +271,19 @@ class TableAndSinkTest(ContractTest):
 
     def reconcile(self, margin: int = 10) -> list[leases.Finding]:
         return reconcile(self.leases, self.fenced, margin=margin)
+
+
+@contextmanager
+def mounted_as(kind: str, folder: Path) -> Iterator[None]:
+    """Make Linux's list of mounts give a folder's file system another type."""
+    device = folder.stat().st_dev
+    with tempfile.NamedTemporaryFile("w") as mounts, mock.patch("leases.MOUNTINFO", mounts.name):
+        mounts.write("1 1 999:9 / /other rw - nfs4 server:/ rw\n")
+        mounts.write(f"2 1 {os.major(device)}:{os.minor(device)} / / rw - {kind} disk rw\n")
+        mounts.flush()
+        leases.mount_type.cache_clear()
+        try:
+            with mock.patch.dict(os.environ, LEASES_ONE_MOUNT=""):
+                yield
+        finally:
+            leases.mount_type.cache_clear()

@@ -8,7 +8,7 @@ import unittest
 from pathlib import Path
 
 from experiment.adapters.stores import ram_disk
-from leasekit.backends import storage_risks
+from leases import describe_shared_mount
 from tests.support.lifetime import keep_until_exit
 
 
@@ -18,19 +18,16 @@ def use_usual_settings() -> None:
     os.environ["PYTHON_COLORS"] = "0"  # overrides FORCE_COLOR, which Python 3.14 applies to --help
     # Tests compare paths. This one is behind a link on macOS, and can be a short name on Windows.
     directory = os.path.realpath(tempfile.gettempdir())
-    if storage_risks.describe_mount(os.path.join(directory, "jobs.db")):
-        directory = os.path.realpath(ram_disk() or directory)  # so that no child process warns
-    ignore_shared_mounts()
+    os.environ.pop("LEASES_ONE_MOUNT", None)
+    if describe_shared_mount(os.path.join(directory, "jobs.db")):
+        # Some tests give their child processes an environment of their own.
+        directory = os.path.realpath(ram_disk() or directory)
+    os.environ["LEASES_ONE_MOUNT"] = "1"
     if os.stat(directory).st_mode & stat.S_ISGID:  # each new directory would inherit that bit
         directory = keep_until_exit(tempfile.TemporaryDirectory(dir=directory))
         os.chmod(directory, 0o755)
     if directory != tempfile.gettempdir():
         os.environ["TMPDIR"] = tempfile.tempdir = directory
-
-
-def ignore_shared_mounts() -> None:
-    """Keep this process from warning of its databases. A container's disk can report FUSE or 9p."""
-    storage_risks.file_system_type = lambda path: 0
 
 
 def encodable(text: str) -> str:

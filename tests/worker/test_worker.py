@@ -424,7 +424,7 @@ class AttemptsTest(QueueTestCase):
             epochs.append(held.epoch)
             if len(epochs) == 1:
                 with self.tables() as (leases, sink):
-                    reconcile(leases, sink)
+                    reconcile(leases, sink, margin=1000)
 
         self.assertEqual(self.work(handler, attempts=1), [])
         self.assertEqual((epochs, self.jobs()), ([1, 1002], [("a", "done", 1)]))

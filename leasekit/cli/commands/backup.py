@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import sqlite3
 import stat
-from collections.abc import Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +18,8 @@ from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import check_file
 from leasekit.errors import Taken
 from leasekit.holds.hold import hold
-from leases import LeaseLost
+from leasekit.output.publish import StagedFile
+from leases import LeaseLost, describe_shared_mount
 
 DESCRIPTION: Final = """\
 Copy a SQLite database to FILE. Workers can keep running. Both the database and
@@ -64,12 +65,11 @@ def backup(argv: Sequence[str]) -> int:
     # Taking the lease writes to the database, which could spread corruption or make a truncated
     # file look like a new database. So check the source first, as well as the copy afterwards.
     _require_undamaged(backend.address, backend.address)
-    # Lease the file, so that a suspended backup cannot later overwrite a newer one.
-    with usage_errors():
-        manager = hold(f"backup to {options.file}", output=options.file, db=backend.address)
+    is_shared = describe_shared_mount(os.path.realpath(backend.address))
+    stage = _stage_without_lease if is_shared else _stage
     try:
-        with manager as held:
-            _copy(backend.address, held.output)
+        with stage(options.file, backend.address) as output:
+            _copy(backend.address, output)
             with suppress(FileNotFoundError):  # the copy gets the permissions of an existing file
                 _restrict_permissions(options.file, backend.address)
     except Taken as taken:
@@ -78,6 +78,28 @@ def backup(argv: Sequence[str]) -> int:
         message = f"lost the lease on {options.file!r}; this backup was discarded"
         raise CommandError(ExitStatus.LOST, message) from None
     return 0
+
+
+@contextmanager
+def _stage(file: str, database: str) -> Iterator[Path]:
+    """Lease the file, so that a suspended backup cannot later overwrite a newer one."""
+    with usage_errors():
+        manager = hold(f"backup to {file}", output=file, db=database)
+    with manager as held:
+        yield held.output
+
+
+@contextmanager
+def _stage_without_lease(file: str, _database: str) -> Iterator[Path]:
+    """Write nothing to a database that another mount may be using."""
+    with usage_errors():
+        output = StagedFile(file, None)
+    try:
+        output.stage(None, check_work=lambda: None)
+        yield output.path
+        output.publish()
+    finally:
+        output.clean_up()
 
 
 def _check_target(file: str, database: str) -> None:

@@ -6,7 +6,6 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.backends.storage_risks import list_risks
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import configure_output
 from leasekit.cli.display.shell import format_command, quote
@@ -14,6 +13,7 @@ from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import Problem, check_database
 from leasekit.text import escape_unprintable
+from leases import describe_shared_mount
 
 EPILOG: Final = """\
 exit status:
@@ -25,6 +25,10 @@ exit status:
 A lost write can leave no trace. If any of versions 0.3.0 through 0.7.0 wrote to
 a SQLite database, stop the workers and run `leases reconcile` once, even if the
 check passes."""
+HARD_LINK: Final = (
+    "the database has another hard link: if a process also opens it by that name, it can be "
+    "corrupted and grant an epoch twice"
+)
 REBUILD_STEPS: Final = """
 To recover:
   1. Stop all workers, including suspended ones. Upgrade any that run
@@ -59,8 +63,10 @@ def check(argv: Sequence[str]) -> int:
     with usage_errors():
         backend = locate_existing(options.db)
     if not backend.is_server:
-        for risk in list_risks(backend.address):
+        if risk := describe_shared_mount(os.path.realpath(backend.address)):
             options.note(f"note: {risk}")
+        if os.stat(backend.address).st_nlink > 1:
+            options.note(f"note: {HARD_LINK}")
     report = check_database(backend)
     configure_output(errors="backslashreplace")
     _print_problems("damaged", report.damage)

@@ -22,17 +22,19 @@ from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.recovery.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
+from leasekit.cli.recovery.integrity import NoLeaseTables, check_file, lost_attempts
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
 from leasekit.events.recorder import record_separately
 from leasekit.jobs import schema, sql
+from leasekit.lease.statements import RAISE_FLOOR
 from leases import Leases, Sink
 
 DESCRIPTION: Final = """\
 Fence off all earlier workers after a restore or a lost write. This ends the
-lease of every name that is not done, and raises its epoch and fence by --margin
-so that lost epochs are not granted again. It does not recover lost data.
+lease of every name that is not done, and raises its epoch and fence to the
+Unix time in milliseconds, so that lost epochs are not granted again. New names
+of holds and jobs start there too. It does not recover lost data.
 An effect whose intent was lost can be repeated, so it lists unfinished jobs.
 
 Stop the workers first, and make a new backup afterwards. See
@@ -59,16 +61,13 @@ If the database lost recent writes, it may have lost the intents of effects,
 which can then be performed a second time. Before a job or `run --once` that
 uses effects runs again, check with its receivers, and cancel it if necessary.
 This includes work that was added after the backup."""
-NEXT_STEPS: Final = """\
-Earlier workers are fenced off. Make a new backup, then restart the workers.
-If you restore an older backup later, use a --margin larger than the sum of all
-margins used so far."""
+NEXT_STEPS: Final = "Earlier workers are fenced off. Make a new backup, then restart the workers."
 
 
 class ReconcileOptions(Options):
     """The arguments of `leases reconcile`."""
 
-    margin: int
+    margin: int | None
 
 
 class _Retrying:
@@ -90,15 +89,15 @@ def reconcile(argv: Sequence[str]) -> int:
     parser.add_argument(
         "--margin",
         type=int,
-        default=DEFAULT_MARGIN,
         metavar="N",
-        help="number of epochs to skip; must exceed the number that any one name has used since "
-        "the backup, including the margins of earlier runs (default: %(default)s)",
+        help="skip N epochs instead, and let new names start at 1; N must exceed the number that "
+        "any one name has used since the backup, including the margins of earlier runs",
     )
     options = parser.parse_args(argv, ReconcileOptions())
     with usage_errors():
         backend = locate_existing(options.db)
-        leases.check_int("margin", options.margin, 1)
+        if options.margin is not None:
+            leases.check_int("margin", options.margin, 1)
     if not backend.is_server:
         _refuse_corrupt_file(backend.address)
     session = retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))
@@ -113,6 +112,8 @@ def reconcile(argv: Sequence[str]) -> int:
         # The tables cannot retry an iteration over their rows. Starting again is safe then, because
         # all rows are read before the first write. A failing write uses up this timeout too.
         findings = retry_briefly(lambda: leases.reconcile(table, sink, margin=options.margin))
+        if options.margin is None:
+            retry_briefly(partial(_raise_floor, session))
         _record(session, revoked, options.margin)
     messages = UNRESOLVED_MESSAGES if options.quiet else UNRESOLVED_MESSAGES | REPAIRED_MESSAGES
     for name, kind, found, expected in findings:
@@ -124,10 +125,15 @@ def reconcile(argv: Sequence[str]) -> int:
     return 0
 
 
-def _record(session: Session, revoked: list[Row], margin: int) -> None:
+def _raise_floor(session: Session) -> None:
+    with session.transaction() as transaction:
+        transaction.execute(RAISE_FLOOR, {})
+
+
+def _record(session: Session, revoked: list[Row], margin: int | None) -> None:
     """Record the events afterwards, because `leases.reconcile` commits on its own."""
     operator = worker_id()
-    detail = f"raised the epochs by {margin}"
+    detail = f"raised the epochs by {margin}" if margin else "raised the epochs to the current time"
     events = [NewEvent(WHOLE_DATABASE, NO_EPOCH, operator, "reconciled", detail)]
     events += (
         NewEvent(name, epoch, operator, "reconciled", f"revoked the lease of {owner}")

@@ -17,7 +17,6 @@ from typing import Final
 
 from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
-from leasekit.backends.storage_risks import describe_mount
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.display.messages import print_message
 from leasekit.cli.display.shell import format_command
@@ -30,7 +29,7 @@ from leasekit.cli.recovery.table_copy import ROW_VERSIONS, copy_table, decode_te
 from leasekit.jobs.schema import GET_VERSION, VERSION_TABLE, check_version
 from leasekit.jobs.sql import LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS
 from leasekit.output.permissions import copy_permissions
-from leases import FULL_FSYNC
+from leases import FULL_FSYNC, describe_shared_mount
 
 DESCRIPTION: Final = """\
 Copy the readable rows of a corrupt SQLite database to a new FILE. The original
@@ -84,7 +83,7 @@ def salvage(argv: Sequence[str]) -> int:
             message = f"the schema of {database!r} is unreadable; restore a backup"
             raise CommandError(ExitStatus.FAILED, message) from None
         raise
-    if risk := describe_mount(file):
+    if risk := describe_shared_mount(os.path.realpath(file)):
         print_message(risk)
     command = format_command("reconcile", db=file)
     options.note(f"before workers use {options.file!r}, run: {command}")

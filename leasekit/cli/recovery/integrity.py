@@ -12,11 +12,11 @@ from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import connect, idle_version, render_sql
 from leasekit.jobs import schema, sql
-from leases import LARGEST, LeasesError
+from leasekit.lease.statements import FLOOR_RESOURCE
+from leases import LARGEST, MIN_MARGIN, LeasesError
 
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem
 MAX_EXAMPLE_LENGTH: Final = 120  # characters
-DEFAULT_MARGIN: Final = 1000  # of `leases reconcile`
 SINGLE_TABLE_CHECK_VERSION: Final = 3, 33
 # SQLite's messages for the failures that a file's content does not cause. A garbled schema can have
 # almost any other one, and `sqlite_errorcode` requires Python 3.11.
@@ -71,17 +71,17 @@ class _ConsistencyRule(NamedTuple):
     is_damage: bool
 
 
-_FENCES_AHEAD: Final = """
+_FENCES_AHEAD: Final = f"""
 SELECT sink.resource, fence, coalesce(lease.epoch, 0) AS lease_epoch
 FROM sink LEFT JOIN lease ON lease.resource = sink.resource
-WHERE fence > coalesce(lease.epoch, 0)
+WHERE fence > coalesce(lease.epoch, 0) AND sink.resource <> '{FLOOR_RESOURCE}'
 """
 # A higher fence proves a lost claim only if this lease table grants the resource's epochs. A sink
 # may instead receive those of another resource or database; then the lease row is absent, or was
 # created by `reconcile` and has no owner. Completed and exhausted resources are out of use, and
 # `reconcile` leaves their epochs unchanged.
 _GRANTED_HERE: Final = f"""
-(coalesce(owner, '') <> '' AND result IS NULL AND fence <= {LARGEST - DEFAULT_MARGIN})
+(coalesce(owner, '') <> '' AND result IS NULL AND fence <= {LARGEST - MIN_MARGIN})
 """
 # There is no rule for a fence below its lease, or for a result without a value: `claim` does not
 # seal, and `complete` does not require a write.

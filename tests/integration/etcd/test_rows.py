@@ -199,6 +199,22 @@ class RowsTest(EtcdTestCase):
             seen += [row.resource for row in islice(rows, 1000)]
         self.assertEqual(seen, sorted([*names, "r499"]))
 
+    def test_server_counts_few_keys_for_each_row(self) -> None:
+        def request(*arguments):
+            reply = real_request(*arguments)
+            counts.append(int(reply.get("count", 0)))
+            return reply
+
+        sink, counts = self.sink(), []
+        names = sorted(f"é/{number}" for number in range(400))
+        for name in names:
+            sink.seal(name, 1)
+        real_request = sink._request
+        with mock.patch.object(sink, "_request", request):
+            with mock.patch("leasekit.etcd.store.LARGE_RANGE_ROWS", 20):
+                self.assertEqual([row.resource for row in sink.rows()], names)
+        self.assertLess(sum(counts), 13 * len(names))  # one range would count 20 for each
+
     def test_response_size_is_bounded_for_large_values(self) -> None:
         sink, large_value = self.sink(), "x" * 1_000_000
         names = [f"r{number:02}" for number in range(16)]
@@ -262,6 +278,7 @@ class ProtocolTest(EtcdTestCase):
         self.assertEqual(lease, Lease("r", "A", 6, 10))
         self.assertEqual(sink.get("r"), SinkRow("r", 6, 0, 0, None))
         self.assertEqual(sink.write("r", 5, "late"), "stale")
+        self.assertFalse(sink.seal("r", 5))
         self.assertIsNone(take_over(table, sink, "r", "B", now=9, ttl=10))
 
     def test_takeover_releases_the_lease_if_the_seal_outcome_is_unknown(self) -> None:

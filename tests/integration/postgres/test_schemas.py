@@ -4,6 +4,8 @@ import json
 import os
 import pickle
 import secrets
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from unittest import mock
 from urllib.parse import quote
@@ -13,6 +15,8 @@ import psycopg
 from leasekit import Taken, add, connect, forget, history, hold, result, status, work
 from leasekit.backends.retry import is_transient
 from leasekit.errors import ServerError
+from leasekit.postgres.base import LOCK_FOR_CREATE
+from leasekit.postgres.tables import CREATE_LEASE
 from leasekit.sql import create_tables, fence, record_once
 from tests.integration.support.postgres import server
 from tests.support.commands import CommandTest
@@ -67,6 +71,30 @@ class SchemaChoiceTest(DatabaseTestCase):
         self.set_variables(PGOPTIONS="-csearch_path=missing,JOBS,public")
         self.assert_excluded_by("jobs")
         self.assertEqual(self.schemas_with("lease"), ["jobs"])
+
+    def test_second_set_of_tables_needs_a_path_that_names_its_schema(self):
+        add("first", db=self.url_for("jobs"))
+        with connect() as db:
+            self.assertRaises(FileNotFoundError, status, db=db)  # this chooses a schema
+            with pickle.loads(pickle.dumps(db)) as copy:
+                for each in None, db, copy:
+                    with self.assertRaisesRegex(ServerError, "in schema 'public'.*'jobs' has"):
+                        add("second", db=each)
+        self.assertEqual(self.schemas_with("lease"), ["jobs"])
+        self.set_role_path('"other one"')
+        add("second")
+        self.assertEqual(self.schemas_with("lease"), ["jobs", "other one"])
+
+    def test_tables_that_another_role_is_creating_are_seen(self):
+        with psycopg.connect(self.url) as other, ThreadPoolExecutor(1) as pool:
+            other.execute(LOCK_FOR_CREATE)
+            other.execute(CREATE_LEASE.format(schema="jobs"))
+            adding = pool.submit(add, "job")
+            waiting = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
+            while not (adding.done() or self.connection.execute(waiting).fetchall()):
+                time.sleep(0.01)
+            other.commit()
+            self.assertRaisesRegex(ServerError, "refusing to create", adding.result)
 
     def test_pickled_handle_keeps_the_schema_that_it_has_chosen(self):
         schema = r'"A ""b"" \c,&%"'

@@ -52,6 +52,10 @@ class SinkTransactionTest(PostgresTestCase):
                 self.assertEqual(self.documents(self.sink_schema), [])
                 self.assertEqual(self.store.get("report"), SinkRow("report", 1, 0, 0, None))
 
+    def test_rejections_are_false(self) -> None:
+        self.store.seal("report", 2)
+        self.assertFalse(self.store.seal("report", 1) or self.store.write("report", 1, "old"))
+
     def test_script_is_refused_after_the_transaction_has_ended(self) -> None:
         insert = INSERT_DOCUMENT.replace("document", f'"{self.sink_schema}".document')
         for ending in "COMMIT", "ROLLBACK":
