@@ -31,11 +31,19 @@ class RepeatedCallTest(DatabaseTest):
 
     def test_only_the_first_repetition_on_a_connection_syncs_the_wal(self):
         self.sink()  # creates the table
-        sink = self.sink()
-        with self.assert_syncs():
-            sink.write("r", 1, "v")
+        writer, repeater = self.sink(), self.sink()
+        with self.assert_syncs():  # SQLite has synced this connection's own commit
+            self.assertEqual(
+                [writer.write("r", 1, "v"), writer.seal("r", 1)], ["written", "replay"]
+            )
         with self.assert_syncs(self.wal):
-            self.assertEqual([sink.write("r", 1, "v"), sink.seal("r", 1)], ["replay"] * 2)
+            self.assertEqual([repeater.write("r", 1, "v"), repeater.seal("r", 1)], ["replay"] * 2)
+
+    def test_renewal_does_not_count_as_a_sync(self):
+        lease, table = self.first.claim("s", "A", now=0, ttl=10), self.table()
+        table.renew(lease, now=0, ttl=20)
+        with self.assert_syncs(self.wal):
+            self.assertIs(table.complete(Lease("r", "A", 1, 10), "done", now=0), True)
 
     def test_failed_sync_confirms_nothing(self):
         with mock.patch("os.fsync", side_effect=OSError(errno.EIO, os.strerror(errno.EIO))):
