@@ -121,9 +121,10 @@ def _check_complete(item: griffe.Object) -> None:
     actual = {parameter.name for parameter in _parameters(item)}
     if unknown := arguments - actual:
         raise IncompleteDocumentation(f"{item.path} has no parameter {min(unknown)!r}")
-    if "NamedTuple" in map(str, getattr(item, "bases", ())):
+    bases = [str(base) for base in getattr(item, "bases", ())]
+    if "NamedTuple" in bases:
         actual |= item.attributes.keys()
-    allows_prose = item.is_function and item.module.path == "leases"
+    allows_prose = item.module.path == "leases" and "NamedTuple" not in bases
     if allows_prose and item.docstring:
         arguments |= COMMON_ARGUMENTS | set(re.findall(r"`(\w+)`", item.docstring.value))
     if missing := actual - arguments - attributes:

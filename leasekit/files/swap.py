@@ -18,7 +18,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
 
-from leases import NETWORK_FILE_SYSTEMS, mount_type, opened, raise_if_interrupt
+from leases import NETWORK_FILE_SYSTEMS, mount_type, opened, raise_if_interrupt, suppress_errors
 
 EMPTY_DIGEST: Final = sha256().digest()
 # `file_digest` returns these in place of a digest.
@@ -152,4 +152,6 @@ def has_writer(file: IO[bytes]) -> bool:
 def _is_remote(file: IO[bytes]) -> bool:
     """Return whether Linux lists the file's device as an NFS or SMB mount."""
     status = os.fstat(file.fileno())
-    return mount_type(status.st_ino, status.st_dev) in NETWORK_FILE_SYSTEMS
+    with suppress_errors(OSError):  # /proc may not be mounted
+        return mount_type(status.st_ino, status.st_dev) in NETWORK_FILE_SYSTEMS
+    return False

@@ -68,7 +68,7 @@ class Connection(psycopg.Connection[TupleRow]):
     Attributes:
         ended: Whether `commit()` or `rollback()` has been called.
         limit: How long the server may be silent during a call, in seconds. Unlimited by default.
-        check_block: While a block is open, it can refuse each operation by raising an exception.
+        check_block: Once a block has had the connection, it can refuse each operation by raising.
     """
 
     ended = False

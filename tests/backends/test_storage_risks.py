@@ -2,13 +2,16 @@
 
 import io
 import os
+import shutil
 import sqlite3
 import sys
 import unittest
 from contextlib import redirect_stderr
+from unittest import mock
 
 from leasekit import add, connect, status
 from leasekit.testing import check_replay, run_job
+from leases import LeaseTable
 from tests.cli.support import NO_DAMAGE
 from tests.support.commands import CommandTest
 from tests.support.core import mounted_as
@@ -36,6 +39,20 @@ class SharedMountTest(CommandTest):
         self.assertIn("job", self.run_in_process("status")[1])
         with connect(self.db) as db:
             self.assertEqual([job.name for job in status(db=db).jobs], ["job"])
+
+    def test_readers_change_no_file_whose_locks_they_cannot_see(self):
+        (view := self.folder / "view").mkdir()
+        with mock.patch.dict(os.environ, LEASES_ONE_MOUNT="1"), LeaseTable(self.db) as table:
+            table.advance("only in the WAL", 1)
+            for file in self.folder.glob("jobs.db*"):
+                shutil.copy(file, view)
+        for file in view.iterdir():
+            os.utime(file, (0, 0))
+        for command in ["status"], ["check"], ["backup", "copy.db"], ["salvage", "new.db"]:
+            self.assertEqual(self.run_in_process(*command, "--db", "view/jobs.db")[0], 0)
+            self.assertEqual([file.stat().st_mtime for file in view.iterdir()], [0] * 3, command)
+        self.db = self.folder / "copy.db"
+        self.assertEqual(self.query("SELECT resource FROM lease"), [("only in the WAL",)])
 
     def test_temporary_databases_are_accepted(self):
         self.assertEqual(run_job(lambda held: 1), 1)

@@ -37,7 +37,7 @@ class ReconcileTest(CommandTest):
         work(lambda held: epochs.append(held.epoch), db=self.db)
         self.assertEqual([epoch > earliest for epoch in epochs], [True] * 3)
         self.assertEqual(self.run_in_process("check")[1], "ok: no damage found\n")
-        self.assertEqual(self.run_in_process("reconcile")[0], 0)
+        self.assertEqual(self.run_in_process("salvage", "-q", "new.db"), (0, "", ""))
 
     def test_each_inconsistency_is_reported(self) -> None:
         with LeaseTable(self.db) as leases, FencedSink(self.db) as sink:

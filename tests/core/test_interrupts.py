@@ -3,12 +3,15 @@
 import _thread
 import contextlib
 import dis
+import gc
 import itertools
 import operator
 import sqlite3
 import sys
 import threading
 import time
+import unittest
+import warnings
 from functools import partial
 from unittest import mock
 
@@ -16,7 +19,11 @@ import leases
 from leases import FencedSink, LeaseTable, heartbeat
 from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
-from tests.support.interrupts import time_out_at_each_point, timing_out_on_sigint
+from tests.support.interrupts import (
+    time_out_at_each_point,
+    time_out_by_signal,
+    timing_out_on_sigint,
+)
 from tests.support.slow import slow
 
 UNINTERRUPTIBLE = {dis.opmap[name] for name in dis.opmap if name.startswith(("LOAD_", "RETURN_"))}
@@ -221,8 +228,10 @@ class TimeoutTest(DatabaseTest):
                 table.advance("r", 1)
 
         self.table()
-        with mock.patch("leases._is_multithreaded", lambda: True):
+        with mock.patch("leases._is_multithreaded", lambda: True), warnings.catch_warnings():
+            warnings.simplefilter("ignore", ResourceWarning)  # between `open` and its `with`
             self.assertGreater(len(list(time_out_at_each_point(use))), 100)
+            gc.collect()  # an interrupted constructor or `close` leaves its connection to this
 
 
 class ManualExitTest(DatabaseTest):
@@ -239,3 +248,15 @@ class ManualExitTest(DatabaseTest):
         block.__enter__()
         del leave  # as a `with` statement does
         self.assertRaisesRegex(RuntimeError, "already ended", block.__exit__, None, None, None)
+
+
+class RecognitionTest(unittest.TestCase):
+    def test_function_that_looks_at_its_caller_is_no_signal_handler(self):
+        def build_schema():  # as pydantic does
+            parent_frame = sys._getframe(1)
+            raise TypeError(parent_frame.f_code.co_name)
+
+        with leases.suppress_errors(TypeError):
+            build_schema()
+        with self.assertRaises(TimeoutError), leases.suppress_errors(OSError):
+            time_out_by_signal()

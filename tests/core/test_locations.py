@@ -19,6 +19,12 @@ class SharedMountTest(DatabaseTest):
                     self.table()
         self.assertFalse(self.path.exists())
 
+    def test_failure_to_read_the_mounts_is_not_remembered(self):
+        with mounted_as("nfs", self.folder):
+            with mock.patch("leases.MOUNTINFO", self.folder / "missing"):
+                self.table().close()
+            self.assertRaisesRegex(sqlite3.OperationalError, "on nfs", self.table)
+
     def test_local_file_system_is_accepted(self):
         for kind in "ext4", "fuseblk", "fuseblk.ntfs", "fuse.fuse-overlayfs":
             with mounted_as(kind, self.folder):

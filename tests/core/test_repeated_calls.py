@@ -39,6 +39,11 @@ class RepeatedCallTest(DatabaseTest):
         with self.assert_syncs(self.wal):
             self.assertEqual([repeater.write("r", 1, "v"), repeater.seal("r", 1)], ["replay"] * 2)
 
+    def test_block_that_stores_the_same_value_again(self):
+        self.connect().execute("CREATE TABLE report AS SELECT 'done' AS state")
+        with self.assert_syncs(self.wal), self.table().together() as connection:
+            connection.execute("UPDATE report SET state = 'done'")
+
     def test_renewal_does_not_count_as_a_sync(self):
         lease, table = self.first.claim("s", "A", now=0, ttl=10), self.table()
         table.renew(lease, now=0, ttl=20)

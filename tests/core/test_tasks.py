@@ -1,6 +1,7 @@
 """Asyncio tasks and generators share a connection, and are suspended inside its blocks."""
 
 import asyncio
+import gc
 import random
 import sqlite3
 import sys
@@ -160,6 +161,38 @@ class RunningOpenerTest(OpenerTestCase):
                 return self.write()
 
         self.assertEqual(asyncio.run(main()), "written")
+
+    def test_class_can_enter_a_block_through_a_helper_or_an_awaitable(self):
+        generator, stack = self.open_and_yield(), ExitStack()
+
+        async def enter():
+            stack.enter_context(self.leases.together())
+
+        class Wrapper:
+            def __enter__(self):
+                (lambda: next(generator))()
+
+            def __await__(self):
+                yield from enter().__await__()
+
+        async def main():
+            with stack:
+                await Wrapper()
+                return self.write()
+
+        with closing(generator):
+            Wrapper().__enter__()
+            self.assertEqual(self.write(), "written")
+        self.assertEqual(asyncio.run(main()), "written")
+
+    def test_block_that_its_task_has_abandoned_is_collected(self):
+        async def abandon():
+            stack = ExitStack()
+            stack.enter_context(self.leases.together())
+
+        asyncio.run(abandon())
+        gc.collect()
+        self.assertEqual(self.write(), "written")
 
     def test_fixture_can_wrap_a_block(self):
         pytest = {"__name__": "_pytest.fixtures"}

@@ -297,6 +297,19 @@ class SinkTransactionTest(DatabaseTest):
                     connection.execute(sql)
         self.assertEqual(self.work_rows(), [(1, "copied")])
 
+    def test_attached_rtree_can_be_read_but_not_written(self):
+        other = self.connect(self.folder / "other.db")
+        try:
+            other.executescript("CREATE VIRTUAL TABLE box USING rtree (id, a, b)")
+        except sqlite3.OperationalError:
+            self.skipTest("it requires SQLite's R-tree module")
+        with self.assertRaisesRegex(sqlite3.Error, "attached file"):
+            with self.fenced_sink.together() as connection:
+                connection.execute("ATTACH ? AS other", [str(self.folder / "other.db")])
+                rows = connection.execute("SELECT id FROM box WHERE a < 3").fetchall()
+                connection.execute("INSERT INTO box VALUES (1, 2, 3)")
+        self.assertEqual(rows, [])
+
     def test_attached_memory_can_be_written(self):
         with self.fenced_sink.together() as connection:
             connection.execute("ATTACH ':memory:' AS scratch")

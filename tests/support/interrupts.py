@@ -53,7 +53,9 @@ def time_out_at_each_point(call):
 def _time_out_at_new_point(call, visited):
     places = []
 
-    def profile(frame, event, _):
+    def profile(frame, event, function):
+        if event == "c_return" and function.__name__ == "__enter__":  # a limit of Python 3.14
+            return
         # A profile function's exception would bypass the `finally` clauses of a resumed frame.
         is_entry = event == "call" and not frame.f_code.co_flags & CAN_RESUME
         if not ((is_entry or event == "c_return") and is_library(frame)):

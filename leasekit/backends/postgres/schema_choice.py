@@ -14,6 +14,7 @@ from leasekit.errors import ServerError
 from leasekit.postgres.base import LOCK_FOR_CREATE
 from leasekit.postgres.connection import COMMIT, ConnectionManager, Statement
 from leasekit.postgres.tables import CREATE_LEASE
+from leasekit.postgres.urls import IDENTIFIER, parse_schema
 from leases import LeaseRow
 
 OLD_SCHEMA: Final = "public"
@@ -73,8 +74,10 @@ def choose_schema(
             f"search_path is {effective_path!r}, but no such schema exists that this role can use; "
             f"create one or GRANT USAGE on it, or {URL_ADVICE}"
         )
-    depends_on_role = effective_path.lstrip(' "').startswith("$user")
-    return SchemaChoice(candidates[0], is_guess=depends_on_role and not with_tables)
+    before, user, _ = effective_path.partition("$user")
+    named = [parse_schema(match[0]) for match in IDENTIFIER.finditer(before)]
+    is_named = not user or candidates[0] in named
+    return SchemaChoice(candidates[0], is_guess=not (is_named or with_tables))
 
 
 def create_first_table(manager: ConnectionManager, timeout_seconds: float) -> None:

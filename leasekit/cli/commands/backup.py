@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files, is_database
+from leasekit.backends.sqlite import SIDECAR_SUFFIXES, connect_reader, database_files, is_database
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
@@ -123,7 +123,7 @@ def _copy(database: str, file: Path) -> None:
     file.touch()
     file.chmod(stat.S_IMODE(os.stat(database).st_mode))
     _restrict_permissions(file, database)
-    with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(file)) as copy:
+    with connect_reader(database, "mode=rw") as source, closing(sqlite3.connect(file)) as copy:
         source.backup(copy)
     _require_undamaged(str(file), database)
 

@@ -16,7 +16,7 @@ from functools import cache, partial
 from typing import Final
 
 from leasekit.backends.base import QUEUE_TABLE
-from leasekit.backends.sqlite import connect, database_files
+from leasekit.backends.sqlite import connect_reader, database_files
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.display.messages import print_message
 from leasekit.cli.display.shell import format_command
@@ -72,7 +72,7 @@ def salvage(argv: Sequence[str]) -> int:
     os.close(os.open(file, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
     try:
         with ExitStack() as cleanup:
-            source = cleanup.enter_context(connect(database, "mode=ro"))
+            source = cleanup.enter_context(connect_reader(database, "mode=ro"))
             target = cleanup.enter_context(closing(sqlite3.connect(file)))
             read_pages = cache(partial(_open_pages, source, os.path.dirname(file), cleanup))
             _copy_database(source, target, read_pages, options)

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.sqlite import connect, idle_version, render_sql
+from leasekit.backends.sqlite import connect_reader, idle_version, render_sql
 from leasekit.jobs import schema, sql
 from leasekit.lease.statements import FLOOR_RESOURCE
 from leases import LARGEST, MIN_MARGIN, LeasesError
@@ -175,7 +175,7 @@ def is_storage_error(error: sqlite3.Error) -> bool:
 
 
 def _check_snapshot(path: str, uri_parameters: str) -> CheckReport:
-    with connect(path, uri_parameters) as connection:
+    with connect_reader(path, uri_parameters) as connection:
         connection.text_factory = lambda data: data.decode(errors="backslashreplace")
         try:
             connection.execute("BEGIN")

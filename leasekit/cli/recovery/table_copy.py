@@ -14,6 +14,7 @@ from leasekit.cli.recovery.sqlite_pages import GET_ROOT_PAGE, PageReader
 from leasekit.events.sql import EVENT_TABLE
 from leasekit.jobs.schema import EFFECT_TABLE, GENERATION_TABLE
 from leasekit.jobs.sql import EFFECT_VERSION, ROW_VERSION
+from leasekit.lease.statements import FLOOR_RESOURCE
 
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
 # expression that is greatest for the latest version.
@@ -89,7 +90,8 @@ def _is_valid(table: str, columns: list[str], row: tuple[Any, ...]) -> bool:
         return False
     if table in NAMED_TABLES and "name" in columns:
         return not has_erased_text([row[columns.index("name")]])
-    return table not in ROW_VERSIONS or _is_name(row[0])
+    is_floor = table == "sink" and row[0] == FLOOR_RESOURCE
+    return table not in ROW_VERSIONS or is_floor or _is_name(row[0])
 
 
 def _without_erased_result(row: dict[str, Any]) -> tuple[Any, ...]:

@@ -80,8 +80,10 @@ class SchemaChoiceTest(DatabaseTestCase):
                 for each in None, db, copy:
                     with self.assertRaisesRegex(ServerError, "in schema 'public'.*'jobs' has"):
                         add("second", db=each)
+        self.set_role_path('missing, "$user", public')
+        self.assertRaisesRegex(ServerError, "refusing to create", add, "second")
         self.assertEqual(self.schemas_with("lease"), ["jobs"])
-        self.set_role_path('"other one"')
+        self.set_role_path('"other one", "$user"')
         add("second")
         self.assertEqual(self.schemas_with("lease"), ["jobs", "other one"])
 

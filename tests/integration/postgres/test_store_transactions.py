@@ -52,6 +52,14 @@ class SinkTransactionTest(PostgresTestCase):
                 self.assertEqual(self.documents(self.sink_schema), [])
                 self.assertEqual(self.store.get("report"), SinkRow("report", 1, 0, 0, None))
 
+    def test_connection_is_refused_after_its_block(self) -> None:
+        with self.store.transaction("report", 1) as connection:
+            pass
+        for _ in range(2):
+            with self.assertRaisesRegex(psycopg.ProgrammingError, "block has ended"):
+                connection.execute(INSERT_DOCUMENT)
+            self.assertEqual(self.store.seal("report", 1), "replay")
+
     def test_rejections_are_false(self) -> None:
         self.store.seal("report", 2)
         self.assertFalse(self.store.seal("report", 1) or self.store.write("report", 1, "old"))
