@@ -64,7 +64,7 @@ def connect(db: DatabaseArgument = None) -> Database:
 
 
 class _PooledDatabase(Database):
-    """The pickles of 0.21.0 and 0.22.0 name this class, and have the attributes of its backend."""
+    """The handle that `connect` returns."""
 
     _pool: PooledBackend
 
@@ -77,7 +77,7 @@ class _PooledDatabase(Database):
 
     def __reduce__(self) -> tuple[Callable[..., Database], tuple[object]]:
         if address := self._backend.full_address():
-            return connect, (address,)  # which every release can load
+            return connect, (address,)
         return _PooledDatabase, (self._backend,)
 
 

@@ -3,10 +3,7 @@
 import asyncio
 import gc
 import os
-import pickle
 import sqlite3
-import subprocess
-import sys
 import sysconfig
 import threading
 import time
@@ -21,7 +18,6 @@ from leasekit import JobConflict, JobUnfinished, SchemaTooNew, add, connect, cor
 from leasekit.backends.urls import locate
 from tests.backends.support import HandleTestCase, on_other_thread, on_this_thread
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
-from tests.support.releases import extract_release
 from tests.support.slow import slow
 from tests.support.wal_files import list_files
 
@@ -56,13 +52,6 @@ thread.join()
 leasekit.add("last", db=db)
 print("last", *added)
 """
-# Uses the handle in its input, and writes a handle of its own.
-EXCHANGE_PICKLES = """
-import pickle, sys, leasekit
-for name, db in ("received", pickle.load(sys.stdin.buffer)), ("own", leasekit.connect()):
-    leasekit.add(f"{sys.argv[1]}/{name}", db=db)
-pickle.dump(db, sys.stdout.buffer)
-"""
 # Each child gets a handle that two threads of its parent have used.
 MULTIPROCESSING = """
 import multiprocessing, threading, leasekit
@@ -93,20 +82,6 @@ def count_pool_threads():
 
 
 class HandleTest(HandleTestCase):
-    @slow
-    def test_pickles_pass_between_releases(self):
-        for release in "0.21.0", "0.22.0", "0.23.0", "0.24.0":
-            data = subprocess.check_output(
-                [sys.executable, "-c", EXCHANGE_PICKLES, release],
-                input=pickle.dumps(self.handle),
-                cwd=extract_release(release),
-                timeout=TIMEOUT_SECONDS,
-            )
-            with pickle.loads(data) as old, pickle.loads(pickle.dumps(old)) as passed_on:
-                add(f"{release}/old", db=old)
-                add(f"{release}/passed on", db=passed_on)
-        self.assertEqual(len(self.names()), 16)
-
     def test_every_function_uses_the_handle_instead_of_the_environment(self):
         def use_all(prefix, db):
             first, second = f"{prefix}/1", f"{prefix}/2"

@@ -1,1 +1,0 @@
-"""The import path that a handle has if 0.21.0 has pickled it."""
