@@ -60,7 +60,7 @@ class RestoreTestCase(unittest.TestCase):
             self.assertEqual([lease.epoch for lease in held], [1, 1, 2, 2, 3, 3])
             self.assertEqual(sink.write("report", 2, "late", seq=1), "stale")
             restore()
-            findings = reconcile(leases, sink) if run_reconcile else []
+            findings = reconcile(leases, sink, margin=1000) if run_reconcile else []
             stale_write = sink.write("report", 2, "late", seq=1)
             # A's lease ran until tick 10, and C's until 30.
             old = {name: [lease for lease in held if lease.resource == name] for name in RESOURCES}
