@@ -20,6 +20,7 @@ from leases import FencedSink, LeaseTable, heartbeat
 from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
 from tests.support.interrupts import (
+    Timeout,
     time_out_at_each_point,
     time_out_by_signal,
     timing_out_on_sigint,
@@ -221,6 +222,16 @@ class TimeoutTest(DatabaseTest):
             while set(threading.enumerate()) - before:
                 self.assertLess(time.monotonic(), deadline, place)
                 time.sleep(0.001)
+
+    def test_heartbeat_ends_although_waking_its_thread_is_interrupted(self):
+        table, before = self.table(), set(threading.enumerate())
+        lease = table.claim("r", "A", now=0, ttl=3)
+        with self.assertRaises(Timeout), contextlib.ExitStack() as patches:
+            with heartbeat(table, lease, ttl=3, clock=lambda: 0):
+                (thread,) = set(threading.enumerate()) - before
+                patches.enter_context(mock.patch.object(threading.Event, "set", time_out_by_signal))
+        thread.join(10)
+        self.assertFalse(thread.is_alive())
 
     def test_opening_and_closing_raise_the_handlers_exception(self):
         def use():
