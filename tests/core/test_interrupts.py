@@ -210,6 +210,20 @@ class TimeoutTest(DatabaseTest):
                 self.assertTrue(table.advance("r", epoch := next(epochs)))
                 self.assertEqual(self.stored("SELECT epoch FROM lease"), [(epoch,)], place)
 
+    def test_timeout_in_the_first_block_does_not_hide_the_next_one(self):
+        def install_and_time_out(callback):
+            sqlite3.Connection.set_authorizer(connection, callback)
+            time_out_by_signal()
+
+        sink = self.sink()
+        connection = sink._db.connection
+        with mock.patch.object(connection, "set_authorizer", install_and_time_out):
+            with self.assertRaises(Timeout), sink.transaction("r", 1):
+                pass
+        with mock.patch("leases._Authorizer._is_denied", time_out_by_signal):
+            self.assertRaises(Timeout, sink.get, "r")
+        self.assertEqual(sink.write("r", 1, "stored"), "written")
+
     def test_leaving_a_heartbeat_ends_its_renewals(self):
         def work():
             with heartbeat(table, lease, ttl=3, clock=lambda: 0):
