@@ -73,7 +73,10 @@ class SecondWalTest(MultiprocessTestCase):
 
 class NameTest(DatabaseTest):
     def test_rest_of_a_line_in_an_env_file_creates_no_file(self):
-        for name in "jobs.db\r", "jobs.db ", " jobs.db", "jobs.db # for cron", "jobs\tdb":
+        names = ["jobs.db\r", " jobs.db", "jobs.db # for cron", "jobs\tdb"]
+        if os.name == "posix":  # Windows ignores a trailing space, so this would be jobs.db
+            names.append("jobs.db ")
+        for name in names:
             with self.subTest(name), self.assertRaisesRegex(ValueError, "refusing to create"):
                 LeaseTable(self.folder / name)
         self.assertEqual(list(self.folder.iterdir()), [])

@@ -21,6 +21,12 @@ from tests.support.slow import slow
 PATIENCE_SECONDS = 10
 
 
+def collect_garbage():
+    """Close the connections that an interrupt has left in cycles. A finalizer can free more."""
+    while gc.collect():
+        pass
+
+
 @slow
 class TimeoutTest(DatabaseTest):
     def setUp(self):
@@ -30,7 +36,7 @@ class TimeoutTest(DatabaseTest):
         self.enter(warnings.catch_warnings())
         warnings.simplefilter("ignore", ResourceWarning)  # the interrupt can come before a `with`
         warnings.filterwarnings("ignore", "coroutine .* was never awaited")
-        self.addCleanup(gc.collect)
+        self.addCleanup(collect_garbage)
         self.names = map(str, itertools.count())  # an interrupted release leaves a lease to expire
         self.table()  # keeps the WAL, which is faster
 
