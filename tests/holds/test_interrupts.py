@@ -5,6 +5,7 @@ import gc
 import itertools
 import logging
 import os
+import signal
 import threading
 import time
 import unittest
@@ -58,6 +59,8 @@ class TimeoutTest(DatabaseTest):
 
     def test_asynchronous_hold(self):
         async def work():
+            # Under Wine, a signal fails to wake the loop while a thread is also waking it.
+            signal.set_wakeup_fd(-1)
             async with coroutines.hold(next(self.names), ttl=2, db=self.path):
                 pass
 
