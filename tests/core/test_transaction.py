@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import sqlite3
 import sys
+import unittest
 from functools import partial
 from unittest import mock
 
@@ -316,6 +317,32 @@ class SinkTransactionTest(DatabaseTest):
             connection.execute("CREATE TABLE scratch.item AS SELECT 1 AS id")
             connection.execute("INSERT INTO work SELECT id, 'copied' FROM item")
         self.assertEqual(self.work_rows(), [(1, "copied")])
+
+    def test_attached_memory_can_be_written_beside_an_attached_file(self):
+        with self.fenced_sink.together() as connection:
+            connection.text_factory = bytes
+            connection.execute("ATTACH ? AS other", [str(self.folder / "other.db")])
+            connection.execute("ATTACH ? AS scratch", [":memory:"])
+            connection.execute("CREATE TABLE scratch.item AS SELECT 1 AS id")
+            connection.execute("INSERT INTO work SELECT id, 'copied' FROM item")
+        self.assertEqual(self.work_rows(), [(1, "copied")])
+
+    def test_file_that_takes_the_name_of_attached_memory_cannot_be_written(self):
+        with self.assertRaisesRegex(sqlite3.Error, "attached file"):
+            with self.fenced_sink.together() as connection:
+                connection.execute("ATTACH ':memory:' AS scratch")
+                connection.execute("DETACH scratch")
+                cursor = connection.cursor(sqlite3.Cursor)  # which skips the block's own checks
+                cursor.execute("ATTACH ? AS scratch", [str(self.folder / "scratch.db")])
+                cursor.execute("CREATE TABLE scratch.item (id)")
+
+    @unittest.skipIf(sqlite3.sqlite_version_info < (3, 35), "DROP COLUMN requires SQLite 3.35")
+    def test_own_column_can_be_dropped_beside_an_attached_file(self):
+        with self.fenced_sink.together() as connection:
+            connection.execute("ATTACH ? AS other", [str(self.folder / "other.db")])
+            connection.execute("CREATE TABLE item AS SELECT 1 AS id, 2 AS spare")
+            connection.execute("ALTER TABLE item DROP COLUMN spare")
+        self.assertEqual(self.stored("SELECT * FROM item"), [(1,)])
 
     def test_backup_is_refused(self):
         def give_up(*_):
