@@ -80,7 +80,7 @@ class SharedSession:
         return future
 
     def close(self) -> None:
-        """Wait for the submitted calls, and stop the thread. A later call starts it once more."""
+        """Wait for the submitted calls, and stop the thread. A later `submit` restarts it."""
         with self._owner_lock:
             self.owner_session = None
         with self._changed:
