@@ -7,7 +7,7 @@ derive from an exception of psycopg, which is optional.
 from __future__ import annotations
 
 from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from leases import LeaseLost, LeasesError, to_seconds
 
@@ -17,6 +17,20 @@ if TYPE_CHECKING:  # slow to import
 MAX_DELAY_SECONDS: Final = 100 * 366 * 86400  # of a job
 CONFLICT_PREFIX: Final = "conflicting argument"  # lets `leases status` recognize a ToolConflict
 DEPARTURE_PREFIX: Final = "replay required"  # likewise, for a stop by `Held.require_replay`
+FINAL_ATTRIBUTE: Final = "_leases_is_final"  # of an exception
+
+_Error = TypeVar("_Error", bound=Exception)
+
+
+def mark_final(error: _Error) -> _Error:
+    """Mark an error about work that has already run, which a retry would only repeat."""
+    vars(error)[FINAL_ATTRIBUTE] = True
+    return error
+
+
+def is_final(error: BaseException) -> bool:
+    """Return whether `mark_final` has marked an error, so that it gives its job up at once."""
+    return FINAL_ATTRIBUTE in vars(error)
 
 
 class Taken(LeasesError):

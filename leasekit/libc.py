@@ -1,4 +1,4 @@
-"""Call the functions of Linux's C library that the standard library does not wrap."""
+"""Call the functions of the C library that the standard library does not wrap."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from leases import mount_type
 V9FS_MAGIC: Final = 0x01021997
 
 
-def call_libc(function: str, *args: int | bytes | bytearray) -> int:
+def call_libc(function: str, *args: int | bytes | bytearray | None) -> int:
     """Call a function, which may write to a bytearray argument.
 
     Raise OSError if it fails, or if the function or `ctypes` is missing.

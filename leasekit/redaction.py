@@ -8,16 +8,20 @@ In a message, `***` replaces these:
   if it is quoted, even inside another string, or in a URL's query. Elsewhere, as in
   `X-Api-Key: ...` or after `Bearer`, it must have a digit and at least eight characters.
 - A signature in a URL's query, and the parameters `key`, `sig`, `auth`, `jwt`, `pwd` and `appid`.
+- The secret part of a well-known service's URL, such as a Slack webhook, and the argument of an
+  option such as `--password` or `-u USER:`, or of a well-known command's short option.
+- The value, if it has at least 12 characters, of each environment variable whose name ends in
+  `password`, `secret`, `token` or `api_key`.
 - The credentials of a request that has failed in a recording client, if they have at least 16
   characters: its cookies, the password in its URL, and its headers and parameters with such names.
-  If an exception quotes one, its log record has the redacted traceback instead of `exc_info`.
 """
 
 from __future__ import annotations
 
 import itertools
+import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 # ---- A database URL, all of which is known to be the URL
@@ -104,15 +108,65 @@ _SECRETS: Final = (
 _QUERY_PARAMETER: Final = rf"(?<=[?&])([\w%]+)={_UNQUOTED}"
 _SIGN: Final = re.compile("://|=|auth|bearer|key|passw|secret|token")  # each match has one
 
+# ---- A secret that only its position reveals
+
+# An HTTP client can print a path without its host.
+_SECRET_PATHS: Final = (
+    r"/(?:services|workflows|triggers)/T[A-Z0-9]{6,}/(?:[A-Z0-9]+/){1,2}",  # Slack
+    r"/api/(?:v\d+/)?webhooks/\d+/",  # Discord
+    r"/bot\d+(?::|%3A)",  # Telegram
+    r"/IncomingWebhook/",  # Microsoft Teams
+    r"/hooks/catch/\d+/",  # Zapier
+    r"/with/key/",  # IFTTT
+    r"hc-ping\.com/",  # Healthchecks
+    r"(?:infura\.io|alchemy\.com)/v\d/",
+)
+_NEXT: Final = r"""(?:["'],\s*["']|[ \t]+["']?)"""  # between the words of a list or a command line
+_ARGUMENT: Final = r"""(?:(?<=')[^'\n]+(?=')|(?<=")[^"\n]+(?=")|[^\s"']+)"""
+_LATER_OPTION: Final = r"""\b[^\n|;]{0,500}?(?<=[\s"'])"""  # of the same command
+_POSITIONS: Final = (
+    rf"({'|'.join(_SECRET_PATHS)})[\w-]{{6,}}",
+    rf"(--[\w-]{{0,40}}(?:{_SECRET_NAME}|-pass)(?:{_NEXT}|=))(?!-|(?:is|and|or|must|to)\b){_ARGUMENT}",
+    rf"""((?<![\w-])(?:-[uUa]|--user|--proxy-user|--auth)(?:{_NEXT}|=)[\w.@+\\-]+[:%])"""
+    r"""(?!//|\d{1,5}\b)[^\s"']+""",
+    rf"(\b(?:mysql|mariadb|7z)[\w-]*{_LATER_OPTION}-p)(?!\s){_ARGUMENT}",
+    rf"(\b(?:sshpass|mongo[a-z]*|(?:docker|podman|helm|az){_NEXT}(?:registry{_NEXT})?login)"
+    rf"{_LATER_OPTION}-p{_NEXT}?){_ARGUMENT}",
+    rf"(\b(?:redis|valkey)-cli{_LATER_OPTION}-a{_NEXT}){_ARGUMENT}",
+    rf"(\b(?:zip|unzip|sqlcmd|mosquitto_[ps]ub){_LATER_OPTION}-P{_NEXT}){_ARGUMENT}",
+    rf"(\bldap[a-z]+{_LATER_OPTION}-w{_NEXT}){_ARGUMENT}",
+    rf"(-pass(?:in|out)?{_NEXT}pass:){_ARGUMENT}",  # OpenSSL
+    r"""(;\s?(?:AccountKey|P[Ww][Dd])=)[^;\s"']+""",  # connection strings
+)
+_POSITION_SIGN: Final = re.compile(r"""[/;]|[\s"']-""")
+SECRET_VARIABLES: Final = "password", "secret", "token", "api_key"  # the ends of their names
+MIN_VARIABLE_LENGTH: Final = 12  # a shorter value could be an ordinary word
+
 
 def redact_message(text: str) -> str:
     """Replace the passwords, keys and tokens in a message with `***`, and keep the rest."""
     text = redact_known_secrets(text)
-    if not _SIGN.search(text.lower()):
-        return text  # the usual case, for which the rest would slow down short jobs
-    for pattern in _SECRETS:
-        text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)
-    return re.sub(_QUERY_PARAMETER, _redact_libpq_parameter, text)
+    if len(text) >= MIN_VARIABLE_LENGTH:
+        text = _replace(text, _list_environment_secrets())
+    # Most messages have no sign, and the patterns would slow down short jobs.
+    if _POSITION_SIGN.search(text):
+        for pattern in _POSITIONS:
+            text = re.sub(pattern, r"\1***", text)
+    if _SIGN.search(text.lower()):
+        for pattern in _SECRETS:
+            text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)
+        text = re.sub(_QUERY_PARAMETER, _redact_libpq_parameter, text)
+    return text
+
+
+def _list_environment_secrets() -> Iterator[str]:
+    """Read them each time, because a program can load its settings late."""
+    for name in os.environ:
+        value = os.environ.get(name, "").strip() if name.lower().endswith(SECRET_VARIABLES) else ""
+        if len(value) >= MIN_VARIABLE_LENGTH:
+            from urllib.parse import quote  # slow to import
+
+            yield from (value, repr(value)[1:-1], quote(os.fsencode(value), safe=""))
 
 
 # ---- Secrets that this process has seen, which a message can quote in any words
@@ -138,16 +192,13 @@ def add_known_secrets(secrets: Iterable[str]) -> None:
             _known_secrets.pop(secret, None)
 
 
-def has_known_secrets() -> bool:
-    """Return whether `redact_known_secrets` can change any text."""
-    return bool(_known_secrets)
-
-
 def redact_known_secrets(text: str) -> str:
     """Replace the strings from `add_known_secrets` with `***`."""
-    if not _known_secrets:
-        return text
-    quoted = [secret for secret in _known_secrets.copy() if secret in text]
+    return _replace(text, _known_secrets.copy()) if _known_secrets else text
+
+
+def _replace(text: str, secrets: Iterable[str]) -> str:
+    quoted = [secret for secret in secrets if secret in text]
     for secret in sorted(quoted, key=len, reverse=True):  # one can contain another
         text = text.replace(secret, "***")
     return text

@@ -8,6 +8,7 @@ from leasekit.redaction import redact_message
 
 JOINERS: Final = "\u200c\u200d"  # needed to spell Persian and Hindi, and harmless on a terminal
 MAX_REASON_LENGTH: Final = 4000  # characters
+MAX_LISTED: Final = 5  # items in a message
 
 
 def storable_text(message: str, max_length: int = MAX_REASON_LENGTH) -> str:
@@ -23,3 +24,9 @@ def escape_unprintable(text: str) -> str:
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() or c in JOINERS else ascii(c)[1:-1] for c in text)
+
+
+def abbreviate(items: list[str]) -> str:
+    """Join the first items with commas, and count the rest."""
+    listed, rest = items[:MAX_LISTED], items[MAX_LISTED:]
+    return ", ".join(listed) + (f" and {len(rest):,} more" if rest else "")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import threading
 from contextvars import ContextVar
-from typing import Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar, cast
 
 _probe: Final[ContextVar[object]] = ContextVar("probe")
 
@@ -42,3 +42,12 @@ def _is_in_initial_context() -> bool:
     _probe.set(mark := object())
     initial = getattr(threading.current_thread(), "_context", None)
     return initial is not None and initial.get(_probe) is mark
+
+
+def current_task() -> Any:
+    """Return the running asyncio task, or None."""
+    asyncio = sys.modules.get("asyncio")  # slow to import, and no task exists without it
+    try:
+        return asyncio.current_task() if asyncio else None
+    except RuntimeError:  # no event loop is running
+        return None

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 from typing import Final
 
-from leasekit.redaction import has_known_secrets, redact_known_secrets
+from leasekit.redaction import redact_message
 from leasekit.text import storable_text
 from leases import raise_if_interrupt
 
@@ -48,10 +48,11 @@ def walk_exceptions(
             pending += each.__cause__, caught, *list_members(each)
 
 
-def quotes_known_secret(error: BaseException) -> bool:
-    """Return whether an exception or a cause has a secret from `add_known_secrets`."""
-    messages = map(_format_message, walk_exceptions(error))
-    return has_known_secrets() and any(redact_known_secrets(each) != each for each in messages)
+def quotes_secret(error: BaseException) -> bool:
+    """Return whether the message of an exception, or of a cause, has a secret."""
+    return any(
+        redact_message(each) != each for each in map(_format_message, walk_exceptions(error))
+    )
 
 
 def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:

@@ -8,12 +8,14 @@ from contextlib import contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from leasekit.events.exceptions import format_traceback, quotes_known_secret
+from leasekit.events.exceptions import quotes_secret
 from leasekit.events.model import WARNING_KINDS, NewEvent
+from leasekit.redaction import redact_message
 from leasekit.text import escape_unprintable
+from leases import suppress_errors
 
 if TYPE_CHECKING:  # slow to import
-    from logging import Logger
+    from logging import Logger, LogRecord
 
 INFO: Final = 20  # as in `logging`
 WARNING: Final = 30
@@ -44,8 +46,6 @@ def log_event(event: NewEvent, warning: str = "", error: BaseException | None = 
     summary = f"{event.name!r}, epoch {event.epoch}: {event.kind}"
     message = warning or (f"{summary} ({detail})" if detail else summary)
     message = escape_unprintable(message)
-    if error is not None and quotes_known_secret(error):  # which a handler would print
-        message, error = f"{message}\n{format_traceback(error)}".rstrip(), None
     logger.log(level, "%s", message, exc_info=error, extra=fields)
 
 
@@ -70,4 +70,22 @@ def get_logger() -> Logger:
     """Return the `leasekit` logger."""
     import logging
 
-    return logging.getLogger("leasekit")
+    logger = logging.getLogger("leasekit")
+    logger.addFilter(_redact)
+    return logger
+
+
+def _redact(record: LogRecord) -> bool:
+    """Hide the secrets in a record. A handler can print `exc_info`, so that may have to go."""
+    from logging import Formatter
+
+    message = record.getMessage()
+    if record.exc_info and (error := record.exc_info[1]):
+        with suppress_errors(Exception):  # from its `__getattr__`; the handler reports that
+            record.exc_text = redact_message(Formatter().formatException(record.exc_info))
+        if quotes_secret(error):
+            message = f"{message}\n{record.exc_text}"
+            record.exc_info = record.exc_text = None
+    if (redacted := redact_message(message)) != record.getMessage():
+        record.msg, record.args = "%s", (redacted,)
+    return True

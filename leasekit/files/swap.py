@@ -12,12 +12,14 @@ import os
 import signal
 import stat
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
 
+from leasekit.libc import call_libc
 from leases import NETWORK_FILE_SYSTEMS, mount_type, opened, raise_if_interrupt, suppress_errors
 
 EMPTY_DIGEST: Final = sha256().digest()
@@ -25,6 +27,10 @@ EMPTY_DIGEST: Final = sha256().digest()
 NOT_A_FILE: Final = b"not a regular file"
 OPEN_FOR_WRITING: Final = b"open for writing"
 UNREADABLE: Final = b""
+NO_LEASE: Final = (
+    "no permission to see whether another user's file is open for writing; "
+    "edit it as its owner, or with CAP_LEASE"
+)
 CHUNK_BYTES: Final = 1024 * 1024
 SWAP: Final = 2  # RENAME_EXCHANGE on Linux, RENAME_SWAP on macOS
 # Linux system call numbers, by machine and by the pointer width of this process.
@@ -44,11 +50,15 @@ SYS_RENAMEAT2: Final = {
 }
 
 
-def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
+def replace_if_unchanged(
+    new: str, file: str, expected_digest: bytes, check_turn: Callable[[], None]
+) -> str:
     """Replace `file` with `new` if it still has the expected digest, and return "".
 
     Otherwise keep the other writer's version, and return the reason. A write made between the
     exchange and its reversal ends up in `new`, which is then kept and named in the reason.
+
+    Without an atomic exchange, this is a plain rename, which `check_turn` can refuse by raising.
     """
     new_digest = require_digest(new)
     actual_digest = file_digest(file, check_writers=True)
@@ -58,11 +68,16 @@ def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
             return ""
         if actual_digest == expected_digest:
             if not exchange(new, file):
-                return ""  # a plain rename leaves no old file to compare
-            actual_digest = file_digest(new, check_writers=True)  # `new` now names the old file
-            if actual_digest == expected_digest:
-                return ""
-            exchange(new, file)  # undo
+                check_turn()
+                if (actual_digest := file_digest(file, check_writers=True)) == expected_digest:
+                    os.replace(new, file)
+                    return ""  # which leaves no old file to compare
+            else:
+                actual_digest = file_digest(new, check_writers=True)  # which names the old file
+                if actual_digest == expected_digest:
+                    return ""
+                if not exchange(new, file):  # undo
+                    os.replace(new, file)
     if actual_digest == OPEN_FOR_WRITING:
         reason = "another process has it open for writing"
     else:
@@ -108,11 +123,7 @@ def require_digest(path: str | Path) -> bytes:
 
 
 def exchange(new: str, file: str) -> bool:
-    """Atomically exchange two files, given by absolute paths, and return True.
-
-    Where that is unsupported, rename `new` over `file` and return False. Anything written to `file`
-    since the caller last compared it is then lost.
-    """
+    """Atomically exchange two files, given by absolute paths. Return False if unsupported."""
     from ctypes import CDLL, c_long, get_errno  # slow to import
 
     libc = CDLL(None, use_errno=True)
@@ -125,25 +136,46 @@ def exchange(new: str, file: str) -> bool:
         return True
     if rename and get_errno() == errno.ENOENT:  # no fallback: it may have been recreated
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), file)
-    os.replace(new, file)
     return False
+
+
+def can_exchange(directory: str) -> bool:
+    """Try an exchange in an empty directory."""
+    first, second = Path(directory, "first"), Path(directory, "second")
+    try:
+        first.touch()
+        second.touch()
+        return exchange(str(first), str(second))
+    finally:
+        first.unlink(missing_ok=True)
+        second.unlink(missing_ok=True)
 
 
 def has_writer(file: IO[bytes]) -> bool:
     """Return whether a process has the file open for writing.
 
     This takes a kernel read lease (see fcntl(2)), so new writers block until `file` is closed, and
-    a second call detects them. It works only on Linux and for the file's owner; otherwise the
-    result is False.
+    a second call detects them. Outside Linux, the result is False. Raise PermissionError if this
+    process may not take a lease on another user's file.
     """
     if sys.platform == "linux":
         from fcntl import F_RDLCK, F_SETLEASE, F_SETSIG, fcntl
 
+        owner = os.fstat(file.fileno()).st_uid
         try:
             fcntl(file, F_SETSIG, signal.SIGURG)  # the default, SIGIO, would kill this process
-            fcntl(file, F_SETLEASE, F_RDLCK)
+            try:
+                fcntl(file, F_SETLEASE, F_RDLCK)
+            except PermissionError:  # root lacks CAP_LEASE in a container, but can act as the owner
+                try:
+                    call_libc("setfsuid", owner)  # for this thread only
+                    fcntl(file, F_SETLEASE, F_RDLCK)
+                finally:
+                    call_libc("setfsuid", os.geteuid())
         except OSError as error:
             raise_if_interrupt(error)
+            if isinstance(error, PermissionError) and owner != os.geteuid():
+                raise PermissionError(error.errno, NO_LEASE, file.name) from None
             # NFSv4 and SMB also return EAGAIN whenever the server has not delegated the file.
             return error.errno == errno.EAGAIN and not _is_remote(file)
     return False

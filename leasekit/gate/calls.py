@@ -23,6 +23,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from leasekit.concurrency.context import new_variable
+from leasekit.errors import mark_final
 from leasekit.events.logger import warn_once
 from leasekit.jobs.outcomes import Verdict
 from leases import scoped
@@ -36,6 +37,10 @@ ORIGIN_ATTRIBUTE: Final = "_leases_origin"  # of an exception
 CONTEXT_WARNING: Final = (
     "%s has failed its attempt on a thread without its caller's context; if an enclosing call "
     "catches that, the next attempt can skip it, so submit contextvars.copy_context().run"
+)
+WRITE_IN_STEP: Final = (
+    "%r has written rows in a transaction that it has not committed, and a replay would not repeat "
+    "them after a rollback; let it return its result, and store that outside the step"
 )
 
 
@@ -143,6 +148,8 @@ class ActiveCall:
         self.started_at = time.monotonic()
         self.thread_id = threading.get_ident()
         self.calls.active[self] = None
+        if is_async and len(self.calls.active) > len(self.list_ancestors()) + 1:
+            self.calls.has_concurrent_calls = True
         try:
             yield
         except BaseException as error:
@@ -188,6 +195,10 @@ class ActiveCall:
             warn_once(CONTEXT_WARNING, self.source)
         self.calls.decide(error, Phase.HALTED if may_enclose else Phase.STOPPING)
 
+    def refuse_uncommitted_writes(self) -> None:
+        """Keep the result from being recorded, because it could outlive the function's rows."""
+        self.failure = self.failure or mark_final(RuntimeError(WRITE_IN_STEP % self.source))
+
     def check_was_awaited(self) -> Exception | None:
         """Return the error for work that ends without having waited for this call, if it must."""
         return None
@@ -209,7 +220,7 @@ class Calls:
         requested_verdict: A handler's `GiveUp` or `Retry`, unless it had been told to stop.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_failed_call: Whether any call has raised an exception or was cancelled.
-        has_unknown_outcome: Whether a step has failed that has neither `repeat` nor `check`.
+        has_concurrent_calls: Whether an asynchronous call has ever run beside another.
         has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
             used an asynchronous client that records a model.
         shared_tools: Its use of each tool of `leasekit.agents`, until it has ended.
@@ -227,7 +238,7 @@ class Calls:
         self.failure: Exception | None = None
         self.requested_verdict: Verdict | None = None
         self.unfinished: Exception | None = None
-        self.has_failed_call = self.has_unknown_outcome = self.has_async_tools = False
+        self.has_failed_call = self.has_concurrent_calls = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
         self.started_at = time.monotonic()
         self.limit_at = self.in_hook_since = math.inf

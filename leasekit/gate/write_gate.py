@@ -6,7 +6,7 @@ import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal, Protocol, TypeVar
 
 from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
@@ -25,6 +25,16 @@ NO_WAIT_ERRORS: Final = KeyboardInterrupt, GeneratorExit
 
 WorkKind = Literal["job", "once", "recurring"]
 _Result = TypeVar("_Result")
+
+
+class WriteCounter(Protocol):
+    """The fenced transactions that a call's function can write in."""
+
+    async def count_writes(self, call: ActiveCall) -> dict[object, int]:
+        """Return a number for each that is open."""
+
+    async def has_new_writes(self, call: ActiveCall, earlier: dict[object, int]) -> bool:
+        """Return whether one is still open, and has been written to since `count_writes`."""
 
 
 class WriteGate:
@@ -52,6 +62,7 @@ class WriteGate:
         list_child_waits: Returns the seconds that each database call of a child process has taken.
         database_waits: The calls to the lease database.
         lock_waits: The calls of `fence` that have yet to get their lock.
+        write_counter: Finds the steps that write in an open fenced transaction, once there is one.
         report_blockage: Receives the blockage for which `fence` keeps waiting, and then None.
     """
 
@@ -81,6 +92,7 @@ class WriteGate:
         self.database_waits = Waits()
         self.lock_waits = Waits()
         self.report_blockage: Callable[[Blockage | None], None] = lambda blockage: None
+        self.write_counter: WriteCounter | None = None
         self.has_raised = False
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
@@ -174,6 +186,11 @@ class WriteGate:
     def check_is_running(self, action: Action = "fence") -> None:
         """Raise an exception if this process already knows that the work must not do that."""
         if self.client.cancellation.reason or action not in ADMITTED[self.calls.phase]:
+            raise self.describe_stop()
+
+    def check_may_fence(self) -> None:
+        """Refuse a job that its worker has stopped, unless one of its steps has yet to finish."""
+        if self.client.cancellation.is_interrupted and not self.calls.list_running():
             raise self.describe_stop()
 
     def describe_stop(self) -> Exception:

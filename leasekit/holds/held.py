@@ -60,6 +60,7 @@ class Held(_HeldFields):
     queue: str | Any = None
     _gate: WriteGate | None = None
     _end_limit: Callable[[], None] = staticmethod(lambda: None)
+    _keep_output: Callable[[], str] = staticmethod(str)  # see `StagedFile.set_aside`
 
     if not TYPE_CHECKING:  # which would forget the type of each item
 

@@ -59,11 +59,16 @@ class UserCodeRun:
         held = Held(self._name, epoch, self._cancellation.lost, path)
         held._gate = self._gate
         held._end_limit = self._end_limit
+        held._keep_output = self.keep_output
         return held
 
     def _end_limit(self) -> None:
         """Stop applying the limit, because the user's code has ended and only cleanup remains."""
         self._limit_at = math.inf
+
+    def keep_output(self) -> str:
+        """Keep an output that will not be published; see `StagedFile.set_aside`."""
+        return self.output.set_aside() if self.output else ""
 
     def call_at_limit(
         self, timer: SharedTimer, callback: Callable[[], object], cleanup: ExitStack
@@ -94,17 +99,17 @@ class UserCodeRun:
         """Return the detail of the event for a success."""
         return describe_success(self.published_name(), time.monotonic() - self._created_at)
 
+    def describe_discarded(self, *, once: bool = False) -> str:
+        """Return what is lost if the work ends with an exception, or nothing."""
+        if self.output and os.path.lexists(self.output.path):
+            return f"its output was not published to {self.output.file!r}"
+        return "it was not recorded as done" if once else ""
+
     def warn_if_discarded(self, error: BaseException, *, once: bool = False) -> None:
         """Log the work that is lost to an exception for which Python prints no traceback."""
-        if not isinstance(error, (SystemExit, GeneratorExit)):
-            return
-        if self.output and os.path.lexists(self.output.path):
-            consequence = f"its output was not published to {self.output.file!r}"
-        elif once:
-            consequence = "it was not recorded as done"
-        else:
-            return
-        get_logger().warning("%r ended with %r, so %s", self._name, error, consequence)
+        is_silent = isinstance(error, (SystemExit, GeneratorExit))
+        if is_silent and (consequence := self.describe_discarded(once=once)):
+            get_logger().warning("%r ended with %r, so %s", self._name, error, consequence)
 
     def _check_may_publish(self) -> None:
         self._cancellation.raise_if_cancelled()

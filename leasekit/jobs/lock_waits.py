@@ -4,20 +4,14 @@ from __future__ import annotations
 
 import sqlite3
 import time
-from collections.abc import Callable, Iterator
-from itertools import chain
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import Backend
-from leasekit.backends.lock_holder import list_lockers
 from leasekit.events.exceptions import walk_exceptions
 from leases import scoped
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 BLOCKAGE_MARK: Final = "_leases_blockage"
-
-# For each running holder in this process, lists the SQLite files that its `fence` has locked.
-fenced_files: Final[set[Callable[[], list[str]]]] = set()
 
 
 class Blockage(NamedTuple):
@@ -40,25 +34,6 @@ def find_blockage(error: BaseException | None) -> Blockage | None:
 def is_locked_file(error: BaseException | None) -> bool:
     """Return whether SQLite has failed to get a lock that another connection has."""
     return isinstance(error, sqlite3.OperationalError) and "database is locked" in str(error)
-
-
-def find_other_locker(error: BaseException | None, backend: Backend) -> Blockage | None:
-    """Return the blockage of ended work whose own statement has failed to get SQLite's lock.
-
-    The error does not name the file, and work that locks itself out must fail as usual. There is
-    therefore no blockage unless other work is found that has a lock: another process, as
-    `list_lockers` describes, or an open fenced transaction of another job in this process.
-    """
-    messages = "".join(str(each) for each in walk_exceptions(error) if is_locked_file(each))
-    if not messages:
-        return None
-    database = "" if backend.is_server else backend.address
-    causes = list_lockers(database, is_database_suspect=database in messages)
-    own = (file for list_files in fenced_files.copy() for file in list_files())
-    causes = chain(causes, (f"other work of this process has fenced {file}" for file in own))
-    if cause := next(causes, ""):
-        return Blockage(f"database is locked, probably because {cause}", may_be_own=True)
-    return None
 
 
 class Waits(list[float]):

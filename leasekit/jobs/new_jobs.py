@@ -9,16 +9,11 @@ from typing import Final, NamedTuple
 
 from leasekit.backends.base import Row
 from leasekit.errors import MAX_DELAY_SECONDS, JobConflict, TransactionConflict
-from leasekit.events.logger import warn_once
 from leasekit.jobs import values
 from leasekit.jobs.names import check_job_name, check_queue_name
 from leases import to_seconds
 
 MAX_PRIORITY: Final = 2**31 - 1
-NO_NAME_WARNING: Final = (
-    "add() got a payload but no name, so it has added no job; unless the batch was empty, name the "
-    "job, as in add('mail/42', payload=...)"
-)
 
 
 class JobOptions(NamedTuple):
@@ -48,9 +43,14 @@ def check_new_jobs(
     if delay_seconds > MAX_DELAY_SECONDS:
         raise ValueError("delay must not be longer than 100 years")
     if not names and payload is not None:
-        warn_once(NO_NAME_WARNING)
+        raise ValueError(
+            "add() got a payload but no name; name the job, as in add('mail/42', payload=...), or "
+            "pass a batch that can be empty to add_many"
+        )
     delay_ms = math.ceil(delay_seconds * 1000)
-    return JobOptions(queue, int(priority), delay_ms, values.encode("payload", payload))
+    return JobOptions(
+        queue, int(priority), delay_ms, values.encode("payload", payload, is_payload=True)
+    )
 
 
 def refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:

@@ -21,7 +21,7 @@ class VerdictKind(Enum):
 
     SUCCEEDED = auto()
     FAILED = auto()
-    GAVE_UP = auto()  # the handler raised `GiveUp`
+    GAVE_UP = auto()  # the handler raised `GiveUp`, or its work was refused after it had run
     LACKS_RESULT = auto()  # it failed, apparently because a step's result was not stored
     POSTPONED = auto()  # it raised `Retry`
     TIMED_OUT = auto()

@@ -34,7 +34,7 @@ from leasekit.backends.base import (
     Session,
     copy_grants,
 )
-from leasekit.backends.retry import DATABASE_ERRORS
+from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.errors import SchemaTooNew
 
 NO_QUEUE: Final = 0
@@ -45,6 +45,7 @@ VERSION: Final = 4
 VERSION_TABLE: Final = "leases_schema"
 GENERATION_TABLE: Final = "leases_generation"
 EFFECT_TABLE: Final = "leases_effect"
+HAS_JOB_IN_QUEUE: Final = "SELECT 1 FROM leases_queue AS job WHERE queue = {queue} LIMIT 1"
 DEFAULT_QUEUE: Final = "default"
 # A job's `owner` while its attempt is running but not counted. Otherwise that column names the
 # worker until the outcome is recorded, and is then NULL, which is all that version 0.20.0 tests.
@@ -251,6 +252,19 @@ def select_jobs(reader: Reader, template: str, parameters: Parameters) -> list[R
         return reader.read((for_version(template, version), parameters)).results[0]
 
     return read_any_version(reader, select)
+
+
+def check_single_queue(backend: Backend, queue: str | None) -> None:
+    """Raise ValueError for what looks like a list of queues, unless it is one that has jobs."""
+
+    def has_jobs() -> bool:
+        return backend.exists() and bool(select_jobs(backend, HAS_JOB_IN_QUEUE, {"queue": queue}))
+
+    if queue and "," in queue and not retry_briefly(has_jobs):
+        raise ValueError(
+            f"no job is in a queue named {queue!r}, and a comma does not separate queues; for a "
+            "worker, repeat --queue, or pass a mapping of queues to handlers"
+        )
 
 
 def for_version(template: str, version: int) -> str:

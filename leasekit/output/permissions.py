@@ -5,9 +5,14 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import sys
 from pathlib import Path
 from typing import Final
 
+from leasekit.libc import call_libc
+from leases import suppress_errors
+
+COPYFILE_ACL: Final = 1  # see copyfile(3) of macOS
 ACL_ATTRIBUTE: Final = "system.posix_acl_access"  # the mode bits are a summary of this ACL
 LABEL_ATTRIBUTES: Final = "security.selinux", "security.SMACK64"
 
@@ -21,12 +26,15 @@ def copy_permissions(path: str | Path, file: str) -> None:
     If `path` is a staging directory, it gets only the owner, group and label. That reveals a lack
     of permission before any work is done.
 
-    ACLs, labels and extended attributes are copied on Linux only.
+    Labels and extended attributes are copied on Linux only, and ACLs also on macOS.
     """
     try:
         old = os.stat(file)
     except FileNotFoundError:
         return
+    if not hasattr(os, "listxattr") and _has_acl(file):
+        message = "cannot preserve the file's ACL on this system; remove the ACL, or the file"
+        raise PermissionError(errno.EPERM, message, file)
     new = os.stat(path)
     is_file = not stat.S_ISDIR(new.st_mode)
     try:
@@ -45,9 +53,21 @@ def copy_permissions(path: str | Path, file: str) -> None:
                 os.setxattr(path, name, value)
         if is_file:
             os.chmod(path, stat.S_IMODE(old.st_mode))
+            if sys.platform == "darwin":
+                call_libc("copyfile", os.fsencode(file), os.fsencode(path), None, COPYFILE_ACL)
     except PermissionError as error:
         message = "no permission to preserve the file's owner and group, ACL or security label"
         raise PermissionError(error.errno, message, file) from None
+
+
+def _has_acl(file: str) -> bool:
+    """Ask the C library of Linux or FreeBSD, because Python cannot."""
+    with suppress_errors(OSError):
+        if sys.platform == "linux":
+            return call_libc("getxattr", os.fsencode(file), ACL_ATTRIBUTE.encode(), None, 0) > 0
+        if sys.platform.startswith("freebsd"):
+            return call_libc("acl_extended_file_np", os.fsencode(file)) > 0
+    return False
 
 
 def _preserved_attributes(path: str | Path) -> dict[str, bytes]:

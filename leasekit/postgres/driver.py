@@ -208,17 +208,32 @@ def parse(server: str) -> dict[str, str]:
 
     Raises:
         ValueError: The string is invalid, or seems to have a password in the wrong field. The
-            message does not quote the string.
+            message quotes only the name of an unknown parameter.
     """
     # These errors can quote the password, so they must not even become the context of ours.
     with suppress(psycopg.ProgrammingError, UnicodeError):
         parts = {name: str(value) for name, value in conninfo_to_dict(server).items()}
         if not _has_misplaced_password(server, parts):
             return parts
+    if name := _find_unknown_parameter(server):
+        raise ValueError(f"libpq does not know the URL's parameter {name!r}; remove it")
     raise ValueError(
         "expected a URL that libpq can read, such as postgresql://USER@HOST:5432/DATABASE; "
         "percent-encode special characters in a password (@ as %40, / as %2F, % as %25)"
     )
+
+
+def _find_unknown_parameter(server: str) -> str:
+    """Return the name of such a parameter, unless it could be a part of an unescaped password."""
+    known = {option.keyword.decode() for option in psycopg.pq.Conninfo.parse(b"")}
+    query = server.partition("?")[2]
+    if "@" not in query and "://" in server:
+        for name in re.findall(r"(?:^|&)([\w.-]+)=", query):
+            if name not in known:
+                return str(name)
+            if name.endswith(("password", "secret", "_key")):
+                break
+    return ""
 
 
 def _has_misplaced_password(server: str, parts: dict[str, str]) -> bool:

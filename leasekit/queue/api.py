@@ -13,18 +13,20 @@ from leasekit.backends.base import Backend, Session, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.row_security import check_row_security
+from leasekit.backends.sqlite import SQLiteSession
 from leasekit.backends.urls import locate_existing, locate_pooled
 from leasekit.effects.intents import list_open_intents
 from leasekit.effects.store import accept_step, check_step_name, resolve_step
 from leasekit.errors import Done, JobNotFound
 from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
+from leasekit.holds.default_database import check_default_database
 from leasekit.jobs import sql, transitions, values
 from leasekit.jobs.events import describe_cancel, describe_retry
 from leasekit.jobs.names import check_job_name, check_queue_name, quoted
 from leasekit.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.jobs.outcomes import JobResult
-from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.jobs.schema import DEFAULT_QUEUE, check_single_queue
 from leasekit.jobs.store import JobStore, JobUpdate
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.rules import CANCEL_OWNER
@@ -54,9 +56,9 @@ def add(
     Args:
         *names: Job names. A name must not be empty, contain NUL, start with `file://` or exceed 16
             KiB in UTF-8. PostgreSQL has a lower length limit. No name is generated: a call without
-            one adds nothing, and the first such call with a payload logs a warning.
+            one adds nothing, and cannot have a payload.
         payload: The input of each job, which its handler receives as `held.payload`. It is stored
-            as JSON of at most 1 MiB, so tuples become lists and dictionary keys become strings.
+            as JSON of at most 1 MiB, so tuples become lists, and dictionary keys must be strings.
         queue: Name of the queue, up to 100 characters. Only workers of this queue run the jobs.
         delay: Seconds until the jobs become due.
         priority: An integer from -(2**31) to 2**31 - 1. Of the jobs that are due, those with the
@@ -68,12 +70,14 @@ def add(
 
     Raises:
         JobConflict: A name exists with a different payload or queue. No job is added.
-        TypeError: A name is not a string, or JSON cannot represent a type in the payload. No job is
-            added.
+        TypeError: A name is not a string, or JSON cannot represent a type or a key in the payload.
+            No job is added.
         ValueError: An argument is invalid, or the payload is too large, is nested more than 100
-            levels deep, or contains NaN or infinity. No job is added.
+            levels deep, or contains NaN or infinity. In a handler, also if `db` is omitted and
+            `LEASES_DB` is not the worker's database. No job is added.
         Unfit: PostgreSQL cannot store a name. No job is added.
     """
+    check_default_database(db)
     return locate_pooled(db).call(prepare_add(names, payload, queue, delay, priority))
 
 
@@ -99,6 +103,7 @@ def add_many(
     Returns:
         The number of jobs that were added.
     """
+    check_default_database(db)
     return locate_pooled(db).call(prepare_add_many(jobs, queue, delay, priority))
 
 
@@ -119,7 +124,10 @@ def prepare_add_many(
     for name in names:  # not in `check_new_jobs`, whose error would suggest `payload=`
         check_job_name(name)
     options = check_new_jobs((), None, queue, delay, priority)
-    payloads = [values.encode(f"the payload of {quoted(name)}", jobs[name]) for name in names]
+    payloads = [
+        values.encode(f"the payload of {quoted(name)}", jobs[name], is_payload=True)
+        for name in names
+    ]
     return partial(_add, names, options, payloads)
 
 
@@ -189,7 +197,11 @@ def _revoke_lease(store: JobStore, name: str) -> None:
 
 
 def retry(
-    *names: str, name: str = _OMITTED, queue: str | None = None, db: DatabaseArgument = None
+    *names: str,
+    name: str = _OMITTED,
+    queue: str | None = None,
+    all: bool = False,  # noqa: A002  # as in `leases retry --all`
+    db: DatabaseArgument = None,
 ) -> list[str]:
     """Requeue jobs that were cancelled or given up, and reset their attempt counts.
 
@@ -201,9 +213,10 @@ def retry(
     is called again.
 
     Args:
-        *names: Jobs to requeue. The default is all jobs that were given up, but no cancelled ones.
+        *names: Jobs to requeue.
         name: One more job to requeue: `retry(name="a")` is the same as `retry("a")`.
-        queue: Requeue only this queue's jobs that were given up. It cannot be combined with names.
+        queue: Instead of names, requeue this queue's jobs that were given up.
+        all: Instead of names, requeue all jobs that were given up, but no cancelled ones.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
@@ -211,17 +224,20 @@ def retry(
 
     Raises:
         Done: A job is already done. To run it again, call `forget` and then `add`.
-        ValueError: A name is not in the queue, or its job is unknown and needs `resolve`.
+        ValueError: A name is not in the queue, or its job is unknown and needs `resolve`. Also
+            raised if there is no name, `queue` or `all`.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     if name is not _OMITTED:
         names = (*names, name)
     if queue is not None:
         check_queue_name(queue)
-        if names:
-            raise ValueError("retry() accepts either names or queue=, but not both")
+    if bool(names) == (all or queue is not None):
+        raise ValueError("retry() requires either names, or else queue= or all=True")
+    backend = locate_existing(db)
+    check_single_queue(backend, queue)
     operation = partial(_retry_named, names) if names else partial(_retry_given_up, queue)
-    return _call_with_store(locate_existing(db), operation)
+    return _call_with_store(backend, operation)
 
 
 def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> None:
@@ -401,15 +417,22 @@ def forget(
 
 def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
     retry_briefly(partial(check_row_security, store.session, deletes=True))
-    for name in names:
-        check_name("name", name)
-        if not retry_briefly(partial(store.forget, [name])):
-            if retry_briefly(partial(list_open_intents, store.session, name)):
-                raise _unresolved_error("forget", name)
-            raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
-    count = len(names) if before is None else len(names) + _forget_completed(store, before)
-    with suppress(*DATABASE_ERRORS):  # the names are forgotten, and workers prune too
-        prune_expired(store.session)
+    count = 0
+    try:
+        for name in names:
+            check_name("name", name)
+            if not retry_briefly(partial(store.forget, [name])):
+                if retry_briefly(partial(list_open_intents, store.session, name)):
+                    raise _unresolved_error("forget", name)
+                raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
+            count += 1
+        count += 0 if before is None else _forget_completed(store, before)
+        with suppress(*DATABASE_ERRORS):  # the names are forgotten, and workers prune too
+            prune_expired(store.session)
+    finally:
+        if count and isinstance(store.session, SQLiteSession):
+            with suppress(*DATABASE_ERRORS):
+                store.session.erase_deleted_rows()
     return count
 
 

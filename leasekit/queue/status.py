@@ -283,6 +283,7 @@ def read_report(
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
+    schema.check_single_queue(backend, queue)
     selection = _Selection(tuple(dict.fromkeys(names)), queue, done or bool(names), list_jobs)
     read = partial(_read_snapshot, backend, selection)
     with backend.keep_connected():

@@ -77,9 +77,9 @@ def work(
     Args:
         function: The handler, called with a `Held` for each attempt. It must finish its work before
             it returns. Its return value is the job's `result`; if that is not JSON or exceeds 1
-            MiB, the job succeeds without one, and a warning is logged. A long-running handler
-            should stop when `held.lost` is set. It runs in a copy of the caller's `contextvars`
-            context. A mapping from queue names to handlers serves all those queues.
+            MiB, the job succeeds, and `result` raises an error with its `repr`. A long-running
+            handler should stop when `held.lost` is set. It runs in a copy of the caller's
+            `contextvars` context. A mapping from queue names to handlers serves them all.
         queue: Name of the queue to serve, unless `function` is a mapping.
         concurrency: Maximum number of jobs to run at once, from 1 to 256. With 1, the handler runs
             on the calling thread. Otherwise it runs on other threads, and must be thread-safe.
@@ -112,8 +112,7 @@ def work(
             generator; the job is then requeued without counting the attempt.
         FileNotFoundError: The directory before `{name}` in `output` does not exist.
         OSError: The output could not be set up three times in a row, for example because the disk
-            is full, the process has run out of file descriptors, or a psycopg connection that the
-            jobs share stays closed for a `ttl`. The jobs stay in the queue.
+            is full, or the process has run out of file descriptors. The jobs stay in the queue.
         RuntimeError: More than 8 handlers, and more than `concurrency`, are still running after
             their `limit`.
         SystemExit: SIGTERM stopped a worker without `forever`. Also raised if `function` called

@@ -172,11 +172,11 @@ def record_once(connection: object, held: Held, step: str) -> bool:
             in every attempt, and must not be empty or contain NUL.
 
     Returns:
-        False if any attempt has committed this step, including the current one, and otherwise True.
+        False if any attempt has committed this step, and otherwise True.
 
     Raises:
-        ValueError: The step was already used in this transaction, `fence` was not called, or the
-            hold does not have `once=True`.
+        ValueError: The step was already used in this attempt and no fenced transaction has rolled
+            back since, `fence` was not called, or the hold does not have `once=True`.
     """
     return run_synchronously(protocol.record_once(adapt(connection, is_async=False), held, step))
 

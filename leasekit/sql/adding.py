@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from leasekit.backends import insert_order
@@ -52,6 +52,11 @@ async def add(
         raise ValueError("add requires a transaction, but the connection is in autocommit mode")
     if len(names) <= 1:  # a conflict means that nothing was inserted
         return await _add_names(adapter, names, options, prefix)
+    if adapter.is_async:  # look first: a rollback would also undo what other tasks write meanwhile
+        for start in range(0, len(names), MAX_PIECE_NAMES):
+            piece = [(name, 0) for name in names[start : start + MAX_PIECE_NAMES]]
+            rows = await _bind_piece(adapter, piece, options, prefix, None)(sql.LIST_DIFFERING_JOBS)
+            refuse_conflicts(options, (_decode(row) for row in rows if row[1] is not None))
     await adapter.execute(f"SAVEPOINT {SAVEPOINT}", {})
     try:
         count = await _add_names(adapter, names, options, prefix)
@@ -93,15 +98,14 @@ async def _reserve_numbers(adapter: Adapter, count: int, prefix: str) -> list[in
     return sorted(number for (number,) in rows)
 
 
-async def _add_piece(
+def _bind_piece(
     adapter: Adapter,
     jobs: Sequence[_NumberedName],
     options: JobOptions,
     prefix: str,
     added_at: int | None,
-) -> int:
-    """Add jobs. Without `added_at`, the database supplies their time and their numbers."""
-    insert = sql.ADD if added_at is None else sql.ADD_NUMBERED
+) -> Callable[[str], Awaitable[list[Row]]]:
+    """Return a function that runs a template of `leasekit.jobs.sql` for these jobs."""
     items = {f"item{index}": name for index, (name, _) in enumerate(jobs)}
     rows = ", ".join(
         f"(CAST({{item{index}}} AS text), {number:d})" for index, (_, number) in enumerate(jobs)
@@ -118,10 +122,19 @@ async def _add_piece(
         from_names=f"FROM (VALUES {rows}) AS added",
     )
     parameters: Parameters = {**options._asdict(), **items}
+    return lambda template: adapter.execute(template.format_map(dialect), parameters)
 
-    async def run(template: str) -> list[Row]:
-        return await adapter.execute(template.format_map(dialect), parameters)
 
+async def _add_piece(
+    adapter: Adapter,
+    jobs: Sequence[_NumberedName],
+    options: JobOptions,
+    prefix: str,
+    added_at: int | None,
+) -> int:
+    """Add jobs. Without `added_at`, the database supplies their time and their numbers."""
+    insert = sql.ADD if added_at is None else sql.ADD_NUMBERED
+    run = _bind_piece(adapter, jobs, options, prefix, added_at)
     count = 0
     limit = ConflictLimit()
     while True:

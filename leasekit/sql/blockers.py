@@ -1,4 +1,4 @@
-"""Find the PostgreSQL backend that has the lock on a fence, after a wait for it has timed out."""
+"""Find the PostgreSQL backends that can have the lock on a fence, after a wait has timed out."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import Parameters, Row
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leases import raise_if_interrupt
@@ -21,8 +20,6 @@ class Writer(NamedTuple):
 
     pid: int | None  # None for a prepared transaction
     transaction_id: int
-    age: int  # of that ID
-    is_recent: bool | None  # whether the transaction began during the wait
     state: str | None
     application: str | None
     address: str | None
@@ -35,39 +32,21 @@ class Writer(NamedTuple):
         return f"{name} ({', '.join(details)})" if details else name
 
 
-async def list_writers(adapter: Adapter, waited_seconds: float) -> list[Writer]:
+async def list_writers(adapter: Adapter) -> list[Writer]:
     """Return the other transactions that have a fence of any name, the longest idle first.
 
-    Call this function and the next inside the savepoint of BEGIN_LOCK.
+    Call this inside the savepoint of BEGIN_LOCK.
     """
-    rows = await _select(adapter, statements.LIST_WRITERS, {"waited": f"{waited_seconds:.3f}s"})
-    return [Writer(*row) for row in rows]
-
-
-async def select_suspects(adapter: Adapter, name: str, writers: list[Writer]) -> list[Writer]:
-    """Return those of the writers that can have the fence of `name`."""
-    for (xmax_age,) in await _select(adapter, statements.GET_XMAX_AGE, {"name": name}):
-        # xmax is the ID of the blocker or of its savepoint. If `fence` made the first write of the
-        # transaction, those two are adjacent.
-        older = [writer for writer in writers if writer.age >= xmax_age]
-        for distance in 0, 1:
-            if found := [writer for writer in older if writer.age == xmax_age + distance]:
-                return found
-        writers = older or writers
-    return [writer for writer in writers if not writer.is_recent] or writers
-
-
-async def _select(adapter: Adapter, template: str, parameters: Parameters) -> list[Row]:
-    parameters = {**parameters, "timeout": QUERY_TIMEOUT}
+    script = [statements.LOWER_TIMEOUT, statements.LIST_WRITERS]
     try:
-        _, rows = await adapter.execute_all([statements.LOWER_TIMEOUT, template], parameters)
+        _, rows = await adapter.execute_all(script, {"timeout": QUERY_TIMEOUT})
     except Exception as error:  # a hosting service can withhold the views
         raise_if_interrupt(error)
         # If the server has closed the connection, its reason becomes the context of this error.
         await adapter.execute(statements.ROLL_BACK_LOCK, {})
         return []
     await adapter.execute(statements.ROLL_BACK_LOCK, {})
-    return rows
+    return [Writer(*row) for row in rows]
 
 
 def has_any(writers: Sequence[Writer], transaction_ids: Iterable[int]) -> bool:

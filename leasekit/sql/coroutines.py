@@ -16,7 +16,10 @@ block the event loop. After a cancellation, the caller must roll back, as `async
 
 from __future__ import annotations
 
+import asyncio
 from datetime import timedelta
+from typing import Final
+from weakref import WeakValueDictionary
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.holds.held import Held
@@ -26,6 +29,9 @@ from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 
 __all__ = ["add", "create_tables", "fence", "prune", "record_once", "seal"]
+
+# One call's rollback to its savepoint would undo another's jobs, so they take turns.
+_add_locks: Final[WeakValueDictionary[int, asyncio.Lock]] = WeakValueDictionary()
 
 
 async def add(
@@ -55,7 +61,8 @@ async def add(
     """
     adapter = adapt(connection, is_async=True)
     options = check_new_jobs(names, payload, queue, delay, priority)
-    return await adding.add(adapter, names, options, schema)
+    async with _add_locks.setdefault(id(adapter.target), asyncio.Lock()):
+        return await adding.add(adapter, names, options, schema)
 
 
 async def create_tables(connection: object) -> None:
@@ -96,7 +103,7 @@ async def record_once(connection: object, held: Held, step: str) -> bool:
         step: Identifies the step within the job.
 
     Returns:
-        False if any attempt has committed this step, including the current one, and otherwise True.
+        False if any attempt has committed this step, and otherwise True.
     """
     return await protocol.record_once(adapt(connection, is_async=True), held, step)
 

@@ -1,4 +1,4 @@
-"""Keep work from completing while a transaction that it fenced is open, and could roll back."""
+"""Keep work or a step from being recorded while its fenced writes could still roll back."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
+from leasekit.concurrency.context import current_task
 from leasekit.concurrency.synchronous import run_synchronously
+from leasekit.gate.calls import ActiveCall
 from leasekit.gate.write_gate import WriteGate
-from leasekit.jobs.lock_waits import fenced_files
 from leasekit.sql.adapters.base import Adapter, TransactionWatch
 from leases import raise_if_interrupt, suppress_errors
 
@@ -18,7 +19,7 @@ class _Watched(NamedTuple):
     adapter: Adapter
     watch: TransactionWatch
     thread_id: int  # of the caller of `fence`
-    file: str  # empty unless the database is a SQLite file
+    task: object  # likewise, or None
 
 
 class OpenTransactions:
@@ -29,7 +30,7 @@ class OpenTransactions:
         self._is_checked = False
 
     def add(
-        self, gate: WriteGate, identity: int, adapter: Adapter, watch: TransactionWatch, file: str
+        self, gate: WriteGate, identity: int, adapter: Adapter, watch: TransactionWatch
     ) -> None:
         """Fail the work if this transaction is still open when it ends."""
         for key, watched in self._by_connection.copy().items():
@@ -37,23 +38,49 @@ class OpenTransactions:
             is_own = watched.thread_id == threading.get_ident()
             if is_own and not _is_true(watched.watch.may_be_open):
                 self._by_connection.pop(key, None)
-        self._by_connection[identity] = _Watched(adapter, watch, threading.get_ident(), file)
+        self._by_connection[identity] = _Watched(
+            adapter, watch, threading.get_ident(), current_task()
+        )
         if not self._is_checked:
             self._is_checked = True
             gate.end_checks[self] = partial(self._check, gate)
-            fenced_files.add(self._list_files)
+            gate.write_counter = self
 
     def list_connections(self) -> list[int]:
         """Return the identity of each connection whose transaction may be open."""
         watched = self._by_connection.copy().items()
         return [identity for identity, each in watched if _is_true(each.watch.may_be_open)]
 
-    def _list_files(self) -> list[str]:
-        watched = self._by_connection.copy().values()
-        return [each.file for each in watched if each.file and _is_true(each.watch.may_be_open)]
+    async def count_writes(self, call: ActiveCall) -> dict[object, int]:
+        """Implement `WriteCounter`."""
+        counts: dict[object, int] = {}
+        for watched in self._list_reserved(call):
+            with suppress_errors(Exception):  # the transaction has failed, and commits nothing
+                counts[watched.watch] = await watched.adapter.count_writes()
+        return counts
+
+    async def has_new_writes(self, call: ActiveCall, earlier: dict[object, int]) -> bool:
+        """Implement `WriteCounter`. A transaction that the call has begun counts from 0."""
+        counts = await self.count_writes(call)
+        return any(
+            counts.get(each.watch, 0) > earlier.get(each.watch, 0) and _is_true(each.watch.is_same)
+            for each in self._list_reserved(call)
+        )
+
+    def _list_reserved(self, call: ActiveCall) -> list[_Watched]:
+        """Return the open transactions in which only the call's function should be writing."""
+        watched = [
+            each
+            for each in self._by_connection.copy().values()
+            if each.thread_id == threading.get_ident() and _is_true(each.watch.may_be_open)
+        ]
+        if call.loop is None:
+            return [each for each in watched if not each.adapter.is_async]
+        if call.calls.has_concurrent_calls:
+            return []
+        return [each for each in watched if call.is_tool or each.task is current_task()]
 
     def _check(self, gate: WriteGate) -> RuntimeError | None:
-        fenced_files.discard(self._list_files)
         error = None
         while self._by_connection:
             _, (adapter, watch, thread_id, _) = self._by_connection.popitem()

@@ -19,11 +19,13 @@ class FencedTransaction:
     Attributes:
         id: PostgreSQL's ID of the transaction, or None on SQLite.
         file: The path of the SQLite database, or the empty string if it is not a file.
+        database: Distinguishes the application's databases.
         steps: The steps that `record_once` has been given since.
     """
 
     id: int | None
     file: str
+    database: Hashable
     steps: set[str] = field(default_factory=set)
 
 
@@ -34,25 +36,41 @@ class HolderState:
     Attributes:
         token: Identifies the holder in fence rows. Epochs cannot, because they start again when the
             lease database is recreated.
+        highest_count: The most that its calls of `fence` have added to the token in any row.
+        latest_fence: The database of the latest `fence` call, and the token that it left.
         first_tokens: For each database, the token that the holder's first `fence` call found.
         transactions: The latest fenced transaction of each driver connection, by its identity.
         open_transactions: Those that the work must have ended before it completes.
         lock_ids: PostgreSQL's ID of the latest transaction that got the lock on each connection.
         scope: Determines the operation IDs. The first `record_once` call reads it.
-        inserted_steps: The steps for which `record_once` returned True, committed or not.
+        used_steps: Each database and step of `record_once` since the work could have started again.
         step_watchers: By thread, what each turn does before `record_once` records a step.
         thread_ids: The LangGraph threads on which the holder is having a turn, or has had one.
     """
 
-    token: int = field(default_factory=lambda: 1 + secrets.randbelow(LARGEST))
+    token: int = field(default_factory=lambda: 1 + secrets.randbelow(LARGEST // 2))
+    highest_count: int = 0
+    latest_fence: tuple[Hashable, int] = None, 0
     first_tokens: dict[Hashable, int] = field(default_factory=dict)
     transactions: dict[int, FencedTransaction] = field(default_factory=dict)
     open_transactions: OpenTransactions = field(default_factory=OpenTransactions)
     lock_ids: dict[int, int] = field(default_factory=dict)
     scope: OperationScope | None = None
-    inserted_steps: set[str] = field(default_factory=set)
+    used_steps: set[tuple[Hashable, str]] = field(default_factory=set)
     step_watchers: dict[str, Callable[[str], None]] = field(default_factory=dict)
     thread_ids: set[str] = field(default_factory=set)
+
+    def is_own_token(self, token: int) -> bool:
+        """Return whether a token that LOCK_FENCE has returned is this holder's."""
+        return self.token <= token <= self.token + self.highest_count + 1
+
+    def note_fence(self, database: Hashable, token: int) -> None:
+        """Forget the steps unless the previous transaction is known not to have rolled back."""
+        latest_database, latest_token = self.latest_fence
+        if database != latest_database or token <= latest_token:
+            self.used_steps.clear()
+        self.latest_fence = database, token
+        self.highest_count = max(self.highest_count, token - self.token)
 
     def list_open(self, *, besides: int) -> list[FencedTransaction]:
         """Return the fenced transactions that may be open on all connections but one."""

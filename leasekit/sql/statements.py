@@ -74,11 +74,12 @@ CREATE_TABLES: Final[Mapping[str, tuple[str, ...]]] = {
 # ---- `fence` and `record_once`
 
 # This must be a real update. If another holder has written since a REPEATABLE READ transaction took
-# its snapshot, an update fails, whereas an advisory lock would succeed. No token changes yet, so
-# the statement is harmless in autocommit mode. A new row has the token 0, which no holder uses.
+# its snapshot, an update fails, whereas an advisory lock would succeed. Only the holder's own token
+# changes, so the statement is harmless in autocommit mode. No holder uses a new row's token of 0.
 _LOCK_FENCE: Final = """
 INSERT INTO leases_fence (name, token) VALUES ({name}, 0)
 ON CONFLICT (name) DO UPDATE SET token = leases_fence.token
+    + CASE WHEN leases_fence.token BETWEEN {lowest_token} AND {highest_token} THEN 1 ELSE 0 END
 """
 # It undoes LOWER_TIMEOUT, which the release of a savepoint would not do.
 _RESTORE_TIMEOUT: Final = "set_config('lock_timeout', current_setting('leases.lock_timeout'), true)"
@@ -122,13 +123,10 @@ SELECT CAST(extract(epoch FROM least(
 )) AS double precision)
 """
 # pg_blocking_pids() works only during the wait, and pg_locks lists no row locks. It shows who is
-# writing to the table, and the row's xmax helps to choose among them.
-GET_XMAX_AGE: Final = "SELECT age(xmax) FROM leases_fence WHERE name = {name}"
+# writing to the table.
 LIST_WRITERS: Final = """
 WITH locks AS (SELECT * FROM pg_locks WHERE granted AND pid IS DISTINCT FROM pg_backend_pid())
-SELECT pid, CAST(CAST(transactionid AS text) AS bigint), age(transactionid),
-    xact_start > clock_timestamp() - CAST(CAST({waited} AS text) AS interval),
-    state, application_name, host(client_addr)
+SELECT pid, CAST(CAST(transactionid AS text) AS bigint), state, application_name, host(client_addr)
 FROM (
     SELECT DISTINCT ON (virtualtransaction) pid, transactionid FROM locks
     WHERE locktype = 'transactionid' AND virtualtransaction IN (
@@ -152,7 +150,6 @@ INSERT_OPERATION: Final[Mapping[str, str]] = {
     "sqlite": _INSERT_OPERATION + "RETURNING NULL",
     "postgresql": _INSERT_OPERATION + "RETURNING txid_current()",
 }
-HAS_OPERATION: Final = "SELECT 1 FROM leases_operation WHERE id = ?"  # only for `sqlite3`
 
 # ---- `prune`. The caller appends a parenthesized list to the statements that end in IN.
 

@@ -71,9 +71,9 @@ class AnnotatedResultType(ResultType):
         if result.error is None:
             return result
         if type(value).__name__ == PENDING_OUTPUT:
-            return values.to_step_result(value, f"{RETURN_VALUE}, which awaits an approval,")
+            return values.to_kept_result(value, f"{RETURN_VALUE}, which awaits an approval,")
         if _is_output(type(value)):
-            return values.to_step_result(value, f"{RETURN_VALUE}, which belongs to a graph's run,")
+            return values.to_kept_result(value, f"{RETURN_VALUE}, which belongs to a graph's run,")
         for by_alias in True, False:
             with suppress_errors(Exception):  # validators and serializers can raise anything
                 data, rest = self._dump(value, by_alias=by_alias), _find_omitted(value)
@@ -82,7 +82,7 @@ class AnnotatedResultType(ResultType):
                     typed.type_name, typed.omitted = type(value).__name__, rest
                     return typed
         what = f"{RETURN_VALUE}, which the annotation {self._name_kind()} cannot rebuild,"
-        return values.to_step_result(value, what)
+        return values.to_kept_result(value, what)
 
     def rebuild(self, step: str, effect: Effect) -> Any:
         """Also build what an operator has supplied, if the annotation makes an object of it."""

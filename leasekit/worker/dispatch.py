@@ -12,7 +12,7 @@ from contextlib import (
     AsyncExitStack,
     ExitStack,
 )
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from leasekit.backends.base import Session, clock
 from leasekit.backends.retry import DATABASE_ERRORS
@@ -20,20 +20,14 @@ from leasekit.callables import check_function, check_takes_held
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects.intents import list_open_intents
 from leasekit.errors import EffectUnknown, GiveUp, Retry
-from leasekit.events.logger import get_logger
 from leasekit.holds.held import Held, enter_work, gate_of
-from leasekit.jobs.names import check_queue_name, quoted
+from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.client import loss_error
-from leasekit.worker import django_connections, exits
+from leasekit.worker import django_connections, exits, sqlalchemy_transactions
 from leasekit.worker.handlers import check_has_run
 from leases import suppress_errors
-
-WRITE_IN_STEP: Final = (
-    "%s may have lost what %s wrote in the hook's transaction, because a replay does not repeat "
-    "a write that was rolled back; let the handler store the step's result"
-)
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]
@@ -139,33 +133,32 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
 
     def call_in_hook(held: Held, hook: Hook) -> object:
         _start_hook_clock(held)
-        stack, uncommitted_steps = ExitStack(), set[str]()
+        stack = ExitStack()
         try:
             stack.enter_context(hook(held))
             _admit_handler(held, stack)
             for wrapper in django_connections.list_wrappers():
                 if wrapper.in_atomic_block and "set_rollback" not in vars(wrapper):  # not watched
-                    check = django_connections.watch_writes(wrapper, uncommitted_steps)
-                    gate_of(held).end_checks[wrapper] = check
+                    gate_of(held).end_checks[wrapper] = django_connections.watch_writes(wrapper)
             value = call_handler(held)
             stack.__exit__(*run_synchronously(_exit_arguments(held, is_async=False)))
-            if gate_of(held).calls.committing_since > -math.inf:  # the hook got no exception
-                uncommitted_steps.clear()
         except BaseException:
             # In a `with` statement, the hook could suppress the error and so complete the job.
             stack.__exit__(*sys.exc_info())
             raise
-        finally:
-            if steps := " and ".join(map(quoted, sorted(uncommitted_steps))):
-                get_logger().warning(WRITE_IN_STEP, quoted(held.name), steps)
         return value
 
     def run(held: Held) -> object:
         enter_work(held)  # each handler has its own context
         connections.prepare()
+        transactions, has_failed = sqlalchemy_transactions.watch_attempt(), True
         try:
-            return call_handler(held) if around is None else call_in_hook(held, around)
+            value = call_handler(held) if around is None else call_in_hook(held, around)
+            has_failed = bool(transactions and gate_of(held).find_failure())
+            return value
         finally:
+            if transactions:
+                transactions.end(has_failed=has_failed)
             connections.release()
 
     return run
@@ -185,13 +178,9 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
         await _finish(held, None, is_async=True)
         return check_has_run(value)
 
-    async def run(held: Held) -> object:
-        enter_work(held)
-        await connections.prepare()
-        if around is None:
-            return await call_handler(held)
+    async def call_in_hook(held: Held, hook: AsyncHook) -> object:
         _start_hook_clock(held)
-        stack, manager = AsyncExitStack(), around(held)
+        stack, manager = AsyncExitStack(), hook(held)
         try:
             if isinstance(manager, AbstractAsyncContextManager):
                 await stack.enter_async_context(manager)
@@ -206,5 +195,17 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
             await stack.__aexit__(*sys.exc_info())
             raise
         return value
+
+    async def run(held: Held) -> object:
+        enter_work(held)
+        await connections.prepare()
+        transactions, has_failed = sqlalchemy_transactions.watch_attempt(), True
+        try:
+            value = await (call_handler(held) if around is None else call_in_hook(held, around))
+            has_failed = bool(transactions and gate_of(held).find_failure())
+            return value
+        finally:
+            if transactions:
+                await transactions.end_async(has_failed=has_failed)
 
     return run

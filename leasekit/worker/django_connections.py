@@ -8,6 +8,7 @@ This module does not import Django. A program that has not imported it has no su
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable
 from importlib import import_module
@@ -22,6 +23,7 @@ if TYPE_CHECKING:  # slow to import
 
 MAX_CHECK_SECONDS: Final = 0.01
 NOT_WRITES: Final = "SELECT", "SET", "SAVEPOINT", "RELEASE", "ROLLBACK"
+CHANGES_ROWS: Final = r"(?i)(?<!FOR )\b(INSERT|UPDATE|DELETE|MERGE|TRUNCATE)\b"
 CANNOT_COMMIT: Final = (
     "Django cannot commit the handler's writes, because the handler closed the connection "
     "or caught an error outside a nested atomic block"
@@ -86,21 +88,24 @@ class SharedDjangoConnections:
             await import_module("asgiref.sync").sync_to_async(_close_broken)()
 
 
-def watch_writes(wrapper: Any, steps: set[str]) -> Callable[[], Exception | None]:
+def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
     """Return a check of whether the open `atomic` block will discard the writes that follow.
 
     Django does that in silence after an error, and sets the same flag for `set_rollback`.
-    `steps` receives the names of the effects and tools that write.
+    An effect or a tool that writes in the block fails, unless the block belongs to a `TestCase`.
     """
     depth, has_writes = len(wrapper.savepoint_ids), False
     outer_calls = enclosing_calls.get()  # which run the worker itself
+    is_test = all(getattr(block, "_from_testcase", False) for block in wrapper.atomic_blocks)
 
     def execute(call: Callable[..., object], statement: object, *arguments: object) -> object:
         nonlocal has_writes
         result = call(statement, *arguments)
         if not str(statement).lstrip("( \t\r\n").upper().startswith(NOT_WRITES):
             has_writes = True
-            steps.update(each.source for each in enclosing_calls.get() if each not in outer_calls)
+            if not is_test and re.search(CHANGES_ROWS, str(statement)):
+                for each in {*enclosing_calls.get()} - {*outer_calls}:
+                    each.refuse_uncommitted_writes()
         return result
 
     def set_rollback(rollback: bool) -> None:

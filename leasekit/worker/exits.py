@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from leasekit.errors import EffectResultUnavailable, GiveUp, Retry
-from leasekit.events.exceptions import describe_exception
+from leasekit.errors import EffectResultUnavailable, GiveUp, Retry, is_final
+from leasekit.events.exceptions import describe_exception, walk_exceptions
 from leasekit.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
 from leasekit.jobs.lock_waits import Blockage, find_blockage
 from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
@@ -33,6 +33,12 @@ def failed(
     return HandlerExit(Verdict(VerdictKind.FAILED, reason), error, stops_worker)
 
 
+def refused(reason: str, error: BaseException | None = None) -> HandlerExit:
+    """Describe work that has run, but cannot count as a success."""
+    reason += "; the job has run, so check what it has done before you retry it"
+    return HandlerExit(Verdict(VerdictKind.GAVE_UP, reason), error)
+
+
 def stopped(error: BaseException | None = None) -> HandlerExit:
     """Describe a handler that ended because its worker is stopping, or must stop with `error`."""
     reason = f"{STOPPED_DETAIL}: {error}" if isinstance(error, Exception) else STOPPED_DETAIL
@@ -56,6 +62,8 @@ def raised(error: Exception) -> HandlerExit:
         kind, summary = VerdictKind.GAVE_UP, str(error) or "the handler gave up"
     elif isinstance(error, EffectResultUnavailable):
         kind = VerdictKind.LACKS_RESULT
+    elif any(map(is_final, walk_exceptions(error, includes_caught=False))):
+        return refused(describe_exception(error), error)
     elif blockage := find_blockage(error):
         return blocked(blockage, error)
     elif is_limit_error(error):  # its message says so

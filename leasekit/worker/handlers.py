@@ -12,21 +12,21 @@ from __future__ import annotations
 import inspect
 import signal
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from traceback import walk_tb
 from types import FrameType
 from typing import Final
 
 from leasekit.callables import check_function
-from leasekit.errors import GiveUp, Retry
+from leasekit.errors import GiveUp, Retry, mark_final
 from leasekit.events.exceptions import describe_exception, walk_exceptions
 from leasekit.events.logger import get_logger
 from leasekit.gate.calls import Calls
 from leasekit.holds.held import Held
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import VerdictKind
-from leasekit.jobs.values import to_result
+from leasekit.jobs.values import to_kept_result
 from leasekit.worker import exits
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.exits import HandlerExit
@@ -94,7 +94,7 @@ def _describe_discarded(calls: Calls, handler_exit: HandlerExit) -> str:
 def exit_of_value(value: object) -> HandlerExit:
     """Return the exit of a handler that returned `value`."""
     try:
-        return exits.returned(to_result(value))
+        return exits.returned(to_kept_result(value, "the handler's return value"))
     except Exception as interrupt:  # such as the job's own timeout
         return exit_of_exception(interrupt)
     except BaseException as error:
@@ -111,7 +111,17 @@ def check_has_run(value: object) -> object:
     inner = inspect.getattr_static(value, "gen", None) if is_manager else value  # @contextmanager's
     if inspect.isasyncgen(inner) or _is_unstarted_generator(inner):
         raise NeverRan("the handler returned a generator that never ran; consume it in the handler")
+    if _is_lazy(value):
+        problem = f"the handler returned a lazy {type(value).__name__}, whose work would never run"
+        raise mark_final(TypeError(f"{problem}; consume it in the handler, as with list()"))
     return value
+
+
+def _is_lazy(value: object) -> bool:
+    """A cursor, a file and a response are iterators too, but their work is done."""
+    if inspect.isgenerator(value):
+        return inspect.getgeneratorstate(value) != inspect.GEN_CLOSED
+    return isinstance(value, Iterator) and not hasattr(value, "close")
 
 
 def _discard_unstarted_coroutine(result: object) -> bool:

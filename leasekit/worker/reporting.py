@@ -12,6 +12,7 @@ from leasekit.jobs.events import FINAL_KINDS
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import VerdictKind
 from leasekit.jobs.transitions import JobRecord
+from leasekit.jobs.values import without_repr
 from leasekit.lease.rules import CANCEL_OWNER
 
 _OUTAGE_MESSAGE: Final = "{name} was stopped by a database outage and will be retried: {reason}"
@@ -65,7 +66,9 @@ def describe_decision(decision: Decision, claimed: JobRecord, max_attempts: int)
         if decision.was_given_up:
             messages.append(f"{name} completed after it was given up, and is now done")
         if verdict.result.error:
-            messages.append(f"the result of {name} is not stored: {verdict.result.error}")
+            messages.append(
+                f"the result of {name} is not stored: {without_repr(verdict.result.error)}"
+            )
         return "; ".join(messages)
     if verdict.kind in (VerdictKind.FAILED, VerdictKind.TIMED_OUT):
         attempt = job.attempts or claimed.attempts  # `resume` can have reset the count

@@ -12,6 +12,7 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.urls import locate
 from leasekit.durations import check_times
 from leasekit.jobs.names import check_queue_name
+from leasekit.jobs.schema import check_single_queue
 from leasekit.lease.client import busy_timeout_seconds
 from leases import to_seconds
 
@@ -58,6 +59,8 @@ def check_settings(
         check_queue_name(queue)
     check_concurrency("concurrency", concurrency)
     backend = locate(db)
+    for queue in queues:
+        check_single_queue(backend, queue)
     ttl_seconds, limit_seconds = check_times(ttl, limit)
     ttl_ms = round(ttl_seconds * 1000)
     pattern = None

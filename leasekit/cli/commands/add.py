@@ -50,7 +50,7 @@ def add(argv: Sequence[str]) -> int:
     with usage_errors():
         payload = _read_payload(options.payload)
         names = options.names or read_names(options)
-        if not names:  # an empty list is ordinary here, so keep `add` from logging its warning
+        if not names:  # an empty list is ordinary here, although `add` refuses it with a payload
             values.encode("payload", payload)
             payload = None
         added = api.add(
@@ -107,7 +107,7 @@ def _read_payload(argument: str | None) -> object:
     if argument is None:
         return None
     if not argument.startswith("@"):
-        return values.decode("--payload", os.fsencode(argument))  # refuses invalid UTF-8
+        return values.parse("--payload", os.fsencode(argument), is_payload=True)  # only UTF-8
     path = argument.removeprefix("@")
     try:
         with (
@@ -117,4 +117,4 @@ def _read_payload(argument: str | None) -> object:
             content = file.read(values.MAX_SOURCE_BYTES + 1)
     except OSError as error:
         raise ValueError(f"cannot read the payload from {path!r}: {error.strerror}") from None
-    return values.decode(f"the payload in {path!r}", content)
+    return values.parse(f"the payload in {path!r}", content, is_payload=True)

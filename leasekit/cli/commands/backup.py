@@ -121,7 +121,7 @@ def _check_target(file: str, database: str) -> None:
 def _copy(database: str, file: Path) -> None:
     """Copy a consistent snapshot of a database, and check the copy for damage."""
     file.touch()
-    file.chmod(stat.S_IMODE(os.stat(database).st_mode))
+    file.chmod(stat.S_IMODE(os.stat(database).st_mode) & ~stat.S_IRWXO)
     _restrict_permissions(file, database)
     with connect_reader(database, "mode=rw") as source, closing(sqlite3.connect(file)) as copy:
         source.backup(copy)

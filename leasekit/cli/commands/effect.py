@@ -33,6 +33,7 @@ from leasekit.cli.process.effect_context import (
 )
 from leasekit.cli.process.execution import SPAWN_STATUS_HELP, raise_for_status
 from leasekit.cli.process.signals import Signals
+from leasekit.cli.process.spawning import original_environment
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
@@ -217,7 +218,7 @@ class _CommandCall:
     async def _run_command(self, call: Call, key: str) -> JobResult:
         if signum := self._signals.shutdown_signal():
             raise protocol.Withdrawn(Interrupted(signum))
-        environment = {**os.environ, "LEASE_KEY": key}
+        environment = {**original_environment(), "LEASE_KEY": key}
         try:
             status, output = capture_output(
                 self._options.command, environment, self._signals, values.MAX_JSON_BYTES
@@ -232,7 +233,7 @@ class _CommandCall:
                 step = self._options.step
                 self._options.note(f"COMMAND failed, so the outcome of step {step!r} is unknown")
             raise_for_status(status)
-        return values.to_step_result(output.decode(errors="surrogateescape"), OUTPUT_NAME)
+        return values.to_kept_result(output.decode(errors="surrogateescape"), OUTPUT_NAME)
 
     # ---- The methods of `Driver`
 

@@ -17,7 +17,7 @@ from leasekit.queue.status import Report, read_report
 USAGE: Final = """\
 NAME [NAME ...] STEP --attempt N
                       (--done [JSON] | --again | --accept) [--db PATH] [-v]
-                      [--same-reason --count N [--keys DIGEST] [--queue Q]]"""
+                      [--same-reason --count N --keys DIGEST [--queue Q]]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and the number of its latest call. Look for the key at the
@@ -60,7 +60,7 @@ def resolve(argv: Sequence[str]) -> int:
     with usage_errors():
         decision: dict[str, Any] = {"again": options.again, "accept": options.accept}
         if options.done is not None:
-            decision["done"] = values.decode("the value of --done", options.done)
+            decision["done"] = values.parse("the value of --done", options.done)
         names = _list_with_same_reason(options) if options.same_reason else options.names
         db = connect(options.db)
     with db:
@@ -89,7 +89,7 @@ def _list_with_same_reason(options: ResolveOptions) -> list[str]:
             f"the number of unknown jobs with the same reason as {name!r} is {len(names)}, not "
             f"{options.count}, so nothing was resolved; check their keys again with `leases status`"
         )
-    if options.keys is not None and options.keys != _digest_group(report, names, options.step):
+    if options.keys != _digest_group(report, names, options.step):
         raise ValueError(
             f"the keys of the unknown jobs with the same reason as {name!r} do not match --keys, "
             "so nothing was resolved; check them again with `leases status`"
@@ -146,7 +146,7 @@ def _parse(argv: Sequence[str]) -> ResolveOptions:
         "--same-reason",
         action="store_true",
         help="resolve all unknown jobs that `leases status` groups with the one NAME; it requires "
-        "--count, and either --again or --done without a result",
+        "--count, --keys, and either --again or --done without a result",
     )
     parser.add_argument(
         "--count",
@@ -170,8 +170,8 @@ def _parse(argv: Sequence[str]) -> ResolveOptions:
     if not options.same_reason:
         if any(each is not None for each in (options.count, options.keys, options.queue)):
             parser.error("--count, --keys and --queue require --same-reason")
-    elif options.count is None or len(options.names) != 1:
-        parser.error("--same-reason requires one NAME, and --count")
+    elif options.count is None or options.keys is None or len(options.names) != 1:
+        parser.error("--same-reason requires one NAME, --count and --keys; see `leases status`")
     elif not (options.again or options.done == "null"):
         parser.error("--same-reason requires either --again, or --done without a result")
     return options

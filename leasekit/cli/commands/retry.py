@@ -20,7 +20,7 @@ from leasekit.queue.status import read_report
 
 USAGE: Final = """\
 [--db PATH] [-q] [-v] [--queue Q] [--same-reason]
-                    [--stdin [-0] | NAME ...]"""
+                    [--all | --stdin [-0] | NAME ...]"""
 DESCRIPTION: Final = """\
 Requeue jobs that were cancelled or given up, and reset their attempt counts.
 A named job that is waiting for its retry delay becomes available immediately.
@@ -36,6 +36,7 @@ class RetryOptions(NameListOptions):
     """The arguments of `leases retry`."""
 
     queue: str | None
+    all: bool
     same_reason: bool
 
 
@@ -44,7 +45,8 @@ def retry(argv: Sequence[str]) -> int:
     options = _parse(argv)
     with usage_errors():
         if not (options.names or options.stdin):
-            options.note(f"jobs requeued: {len(api.retry(queue=options.queue, db=options.db))}")
+            names = api.retry(queue=options.queue, all=True, db=options.db)
+            options.note(f"jobs requeued: {len(names)}")
             _note_unknown_jobs(options)
             return 0
         names = read_names(options) if options.stdin else options.names
@@ -86,8 +88,8 @@ def _list_with_same_reason(names: list[str], options: RetryOptions) -> dict[str,
 
 def _parse(argv: Sequence[str]) -> RetryOptions:
     parser = create_parser("retry", USAGE, DESCRIPTION, EPILOG, has_events=True)
-    name_help = "job to requeue (default: all jobs that were given up)"
-    parser.add_argument("names", metavar="NAME", nargs="*", help=name_help)
+    parser.add_argument("names", metavar="NAME", nargs="*", help="job to requeue")
+    parser.add_argument("--all", action="store_true", help="requeue all jobs that were given up")
     parser.add_argument(
         "--queue", metavar="Q", help="requeue only the jobs of this queue that were given up"
     )
@@ -101,6 +103,8 @@ def _parse(argv: Sequence[str]) -> RetryOptions:
     has_names = options.names or options.stdin
     if options.same_reason and not has_names:
         parser.error("--same-reason requires a NAME")
+    if (has_names and options.all) or not (has_names or options.all or options.queue is not None):
+        parser.error("expected either a NAME, or else --queue Q or --all")
     if options.queue is not None and has_names and not options.same_reason:
         parser.error("--queue cannot be combined with names, which are unique across queues")
     return options

@@ -12,6 +12,7 @@ from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.cli.durations import parse_duration_or_forever
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
 from leasekit.cli.options import parse_leading_name
+from leasekit.cli.process.child import watchdog
 from leasekit.cli.process.execution import (
     COMMAND_ENVIRONMENT_HELP,
     SPAWN_STATUS_HELP,
@@ -31,14 +32,13 @@ from leases import LeaseLost
 
 USAGE: Final = """\
 NAME [--output FILE [--stdout]] [--once] [--ttl TIME]
-                  [--wait TIME] [--limit TIME] [--db PATH] [-q] [-v]
-                  [--] COMMAND [ARGUMENT ...]"""
+                  [--wait TIME] [--limit TIME] [--grace TIME] [--db PATH] [-q]
+                  [-v] [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
 Acquire the lease on NAME, run COMMAND, and release the lease.
 
-If the lease is lost, COMMAND is terminated and its output is not published. If
-leases itself is killed with SIGKILL, COMMAND keeps running, possibly alongside
-the next holder, but its output is never published. Requires a POSIX system.
+If the lease is lost or leases itself is killed, COMMAND is terminated and its
+output is not published. Requires a POSIX system.
 
 positional arguments:
   NAME           name of the lease; one worker at a time can hold it
@@ -49,7 +49,7 @@ EPILOG: Final = f"""\
 {SYNTAX_HELP}
 
 exit status: that of COMMAND (128 + N if signal N killed it), or:
-    0  NAME is already done; COMMAND was not run
+    0  --once was given and NAME is already done; COMMAND was not run
   {ExitStatus.USAGE:3}  invalid arguments
   {ExitStatus.TAKEN:3}  COMMAND was not run: another worker still held NAME or FILE after --wait,
        or --once was given and NAME is a job that is cancelled, given up or
@@ -59,7 +59,9 @@ exit status: that of COMMAND (128 + N if signal N killed it), or:
   {ExitStatus.UNKNOWN:3}  COMMAND succeeded, but the outcome of a `leases effect` is unknown;
        nothing was published
   {ExitStatus.TIMEOUT:3}  COMMAND exceeded --limit; nothing was published
-  {ExitStatus.FAILED:3}  database or file error, or COMMAND did not create $LEASE_OUTPUT
+  {ExitStatus.FAILED:3}  database or file error; NAME is done, but --once was not given; or
+       COMMAND exited with status 0, but did not create $LEASE_OUTPUT, left
+       processes running or may have been cut short by a signal
 {SPAWN_STATUS_HELP}
 
 example:
@@ -70,7 +72,7 @@ class RunOptions(CommandOptions):
     """The arguments of `leases run`."""
 
     name: str
-    once: bool
+    once = False
     wait = 0.0
 
 
@@ -91,7 +93,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def run_under_lease(
-    options: CommandOptions, manager: HoldContextManager, action: Callable[[Held, Signals], None]
+    options: RunOptions, manager: HoldContextManager, action: Callable[[Held, Signals], None]
 ) -> int:
     """Call `action` inside `manager`; return an exit status or raise CommandError."""
 
@@ -103,7 +105,7 @@ def run_under_lease(
     manager.tell = report_wait
     manager.describe_error = _describe_failure
     try:
-        with Signals() as signals:
+        with Signals(options.grace) as signals, watchdog:
             manager.sleep = signals.sleep
             manager.patience = MAX_OUTAGE_SECONDS
             with manager as held:
@@ -120,6 +122,9 @@ def run_under_lease(
         message = f"{unknown}; nothing was published; `leases status` shows how to resolve it"
         raise CommandError(ExitStatus.UNKNOWN, message) from None
     except Done as done:
+        if not options.once:
+            message = f"{done}; pass --once to skip it, or free the name with `leases forget`"
+            raise CommandError(ExitStatus.FAILED, message) from None
         options.note(str(done))
     except Taken as taken:
         options.note(str(taken))
@@ -162,6 +167,11 @@ def _parse(argv: Sequence[str]) -> RunOptions:
     )
     options = RunOptions()
     parse_name_and_command(parser, argv, options, "a NAME and a COMMAND")
+    if options.once and "$(" in options.name:
+        parser.error(
+            "NAME contains '$(', which no shell has expanded, so --once would skip all later runs; "
+            "start leases with sh -c"
+        )
     return options
 
 

@@ -49,7 +49,7 @@ states:
   running     a worker holds the job's lease
   free again  an attempt failed or its lease expired; a worker can take it now
   done        completion is recorded
-  given up    failed permanently; `leases retry` requeues it
+  given up    failed permanently; `leases retry NAME` requeues it
   cancelled   cancelled or skipped; `leases retry NAME` requeues it
   unknown     an effect may or may not have happened; see `leases resolve`
   held        not a job, but leased, for example by `leases run`; a file://

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from leasekit.cli.display.messages import print_message
-from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
 from leasekit.cli.process.attempt_logs import log_dir_error, prepare_directory
+from leasekit.cli.process.child import watchdog
 from leasekit.cli.process.command_executor import CommandExecutor
 from leasekit.cli.process.execution import (
     COMMAND_ENVIRONMENT_HELP,
@@ -44,7 +44,8 @@ retried with exponential backoff: 1s, 4s, 16s and so on, up to 1h.
 
 Execution is at-least-once; completion is recorded once. An attempt that is cut
 short by Ctrl-C, SIGTERM to the worker or a database outage is not counted, so
-a job can run again even with --attempts 1.
+a job can run again even with --attempts 1. If COMMAND exits with status 0 after
+a forwarded signal, or leaves processes running, its job is given up.
 
 positional arguments:
   COMMAND           program to run, followed by its arguments; its standard
@@ -79,7 +80,6 @@ class WorkOptions(CommandOptions):
     queue: list[str] | None
     concurrency: int
     forever: bool
-    grace: float | None
     attempts: int
     log_dir: str | None
 
@@ -104,7 +104,7 @@ def work(argv: Sequence[str]) -> int:
     except OSError as error:
         raise log_dir_error(error) from None
     worker = Worker(settings, _StderrReporter(options))
-    with Signals(settings.grace_seconds) as signals:
+    with Signals(settings.grace_seconds) as signals, watchdog:
         signals.defer()  # for the whole run, so that no signal interrupts a transaction
         executor = CommandExecutor(worker, options, signals, log_dir)
         if not worker.wait_for_database():
@@ -147,13 +147,6 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
     )
     parser.add_argument(
         "--forever", action="store_true", help="wait for new jobs instead of exiting"
-    )
-    parser.add_argument(
-        "--grace",
-        type=parse_duration,
-        metavar="TIME",
-        help="on SIGTERM, claim no more jobs and let the running ones finish for this long, then "
-        "stop them as --limit does (default: forward SIGTERM at once)",
     )
     parser.add_argument(
         "--attempts",

@@ -52,7 +52,7 @@ class AttemptLogs:
             for stream, suffix in [(1, "out"), (2, "err")] if has_stdout else [(2, "err")]:
                 # Append, because another database or a restored one can grant the same epoch.
                 flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
-                self.descriptors[stream] = os.open(f"{stem}.{suffix}", flags, 0o666)
+                self.descriptors[stream] = os.open(f"{stem}.{suffix}", flags, 0o660)
                 cleanup.callback(os.close, self.descriptors[stream])
             self._initial_size = os.fstat(self.descriptors[2]).st_size
             self._cleanup = cleanup.pop_all()

@@ -9,10 +9,11 @@ import os
 import selectors
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final, NamedTuple
 
-from leasekit.cli.process.child import Child, FileAction, spawn_command
 from leasekit.cli.process.signals import SIGNAL_POLL_SECONDS, Signals
+from leasekit.cli.process.spawning import FileAction, spawn_command
 
 READ_SIZE: Final = 1024 * 1024  # bytes; the most that a pipe can hold by default
 
@@ -52,15 +53,15 @@ def capture_output(
             pid = spawn_command(command, environment, mask, actions, has_own_group=False)
         finally:
             os.close(writer)
-        child = Child(pid, has_own_group=False)
-        while (status := child.poll()) is None:
+        while (ended := os.waitpid(pid, os.WNOHANG))[0] == 0:
             deadline = time.monotonic() + 4 * SIGNAL_POLL_SECONDS
             while time.monotonic() < deadline and read(SIGNAL_POLL_SECONDS):
                 pass
             if signum := signals.poll():
-                child.send_signal(signum)
+                with suppress(PermissionError):  # as under `sudo`
+                    os.kill(pid, signum)
         while len(output) <= limit_bytes and read(0):
             pass
     finally:
         os.close(reader)
-    return Captured(status, bytes(output))
+    return Captured(os.waitstatus_to_exitcode(ended[1]), bytes(output))

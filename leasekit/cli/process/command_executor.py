@@ -15,11 +15,13 @@ from leasekit.cli.display.progress import Progress
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
 from leasekit.cli.process.attempt_logs import AttemptLogs, log_dir_error
 from leasekit.cli.process.broken_pipes import BrokenPipeWatch
-from leasekit.cli.process.child import InvalidArguments, Supervision
+from leasekit.cli.process.child import Supervision
+from leasekit.cli.process.descendants import sharing_one_scan
 from leasekit.cli.process.execution import CommandOptions, supervise_command
 from leasekit.cli.process.job_files import JobFiles
 from leasekit.cli.process.signals import Signals
-from leasekit.cli.process.timeout_groups import sharing_one_scan
+from leasekit.cli.process.spawning import InvalidArguments
+from leasekit.errors import is_final
 from leasekit.holds.held import Held
 from leasekit.jobs.names import NAME_PLACEHOLDER
 from leasekit.jobs.outcomes import Verdict, VerdictKind
@@ -83,20 +85,14 @@ class CommandExecutor(Executor):
             if not self._worker.outage.is_in_outage():
                 self.progress.update(0)
             self._signals.sleep(max(0.0, deadline - time.monotonic()))
-            self._check_grace()
 
     def _supervise(self) -> None:
         signum = self._signals.poll()
-        self._check_grace()
+        if self._signals.is_grace_over():
+            self._worker.interrupt()
         with sharing_one_scan():
             for attempt in list(self._running):
                 self._resume(attempt, signum)
-
-    def _check_grace(self) -> None:
-        """End the grace period at its deadline, or for Ctrl-C or another shutdown signal."""
-        deadline = self._signals.grace_deadline
-        if deadline is not None and (self._signals.received or time.monotonic() >= deadline):
-            self._worker.interrupt()
 
     def _resume(self, attempt: Attempt, signum: int | None) -> None:
         """Let an attempt's generator continue, or start it if `signum` is None."""
@@ -163,6 +159,8 @@ class CommandExecutor(Executor):
 
     def _exit_of(self, error: Interrupted | CommandError) -> HandlerExit:
         """Decide whether a command that did not succeed counts as the job's own failure."""
+        if is_final(error):
+            return exits.refused(str(error))
         if self._signals.shutdown_signal():
             return exits.stopped()
         if isinstance(error, Interrupted):

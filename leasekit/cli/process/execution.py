@@ -8,14 +8,20 @@ import signal
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from leasekit.cli.display.messages import print_message
 from leasekit.cli.durations import parse_duration
-from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
+from leasekit.cli.exits import (
+    SIGNAL_STATUS_BASE,
+    CommandError,
+    ExitStatus,
+    Interrupted,
+    usage_errors,
+)
 from leasekit.cli.options import Options, add_remainder, create_parser, parse_leading_options
 from leasekit.cli.process.child import Streams, Supervision, run_to_end, supervise_child
 from leasekit.cli.process.effect_context import provide_context
-from leasekit.cli.process.placeholders import literal_placeholder_warning, substitute
+from leasekit.cli.process.placeholders import check_placeholders, substitute
 from leasekit.cli.process.signals import Signals
+from leasekit.cli.process.spawning import original_environment
 from leasekit.holds.held import Held
 
 COMMAND_ENVIRONMENT_HELP: Final = """\
@@ -46,6 +52,7 @@ class CommandOptions(Options):
     stdout = False
     ttl: float
     limit: float | None
+    grace: float | None
 
 
 def create_command_parser(
@@ -88,6 +95,13 @@ def create_command_parser(
         help="maximum run time of COMMAND, which then gets SIGTERM, and SIGKILL 10 seconds "
         "later (default: no limit)",
     )
+    parser.add_argument(
+        "--grace",
+        type=parse_duration,
+        metavar="TIME",
+        help="on SIGTERM, let a running COMMAND finish for this long, then stop it as --limit "
+        "does (default: forward SIGTERM at once)",
+    )
     add_remainder(parser)
     return parser
 
@@ -106,8 +120,8 @@ def parse_command(
         parser.error("the {output} placeholder requires --output")
     if options.stdout and options.output is None:
         parser.error("--stdout requires --output")
-    if warning := literal_placeholder_warning(options.command):
-        options.note(warning)
+    with usage_errors():
+        check_placeholders(options.command, options.note)
 
 
 class CommandFailed(CommandError):
@@ -116,7 +130,7 @@ class CommandFailed(CommandError):
 
 def run_command(options: CommandOptions, held: Held, signals: Signals) -> None:
     """Run COMMAND under a lease; see `supervise_command`."""
-    run_to_end(supervise_command(options, held, signals, {}), signals)
+    run_to_end(supervise_command(options, held, signals, {}), signals, held)
 
 
 def supervise_command(
@@ -145,12 +159,6 @@ def supervise_command(
     if held.output and not os.path.lexists(held.output):
         message = MISSING_OUTPUT_MESSAGE if held.output.parent.exists() else REMOVED_OUTPUT_MESSAGE
         raise CommandFailed(ExitStatus.FAILED, message)
-    if signum := signals.shutdown_signal():
-        print_message(
-            f"warning: COMMAND exited with status 0 for {held.name!r} despite "
-            f"{signal.Signals(signum).name}; if its work can be unfinished then, make it exit with "
-            "another status"
-        )
 
 
 def raise_for_status(status: int) -> None:
@@ -164,7 +172,11 @@ def raise_for_status(status: int) -> None:
 def _prepare_command(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, str]]:
     """Return COMMAND with its placeholders substituted, and its environment."""
     values = {"{name}": held.name}
-    environment = {**os.environ, "LEASE_NAME": held.name, "LEASE_EPOCH": str(held.epoch)}
+    environment = {
+        **original_environment(),
+        "LEASE_NAME": held.name,
+        "LEASE_EPOCH": str(held.epoch),
+    }
     for variable, name in ("LEASE_OUTPUT", "output"), ("LEASE_INPUT", "input"):
         environment.pop(variable, None)  # may be inherited from an enclosing `leases run`
         if path := getattr(held, name, None):

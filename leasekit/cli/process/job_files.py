@@ -43,10 +43,12 @@ class JobFiles:
         if len(content) <= values.MAX_SOURCE_BYTES and not content.strip():
             return NO_RESULT
         try:
-            value = values.decode("$LEASE_RESULT", content)
+            value = values.parse("$LEASE_RESULT", content)
             return JobResult(values.encode("$LEASE_RESULT", value))
         except ValueError as error:
-            return values.unstorable_result(str(error))
+            return values.unstorable_result(
+                f"{error}{values.REPR_SEPARATOR}{values.describe(content)}"
+            )
 
     def close(self) -> None:
         """Remove the directory."""

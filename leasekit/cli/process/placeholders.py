@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 PLACEHOLDERS: Final = "{name}", "{output}", "{input}"
 EMBEDDED: Final = r"(?<![$%{])\{(name|output|input)\}"  # but not ${name}, %{name} or {{name}}
-CODE_CHARACTERS: Final = frozenset("\"'|;\n")  # braces have their own meaning in Python, jq or awk
+CODE: Final = r"""["'|;\n]|\w\("""  # braces have their own meaning in Python, jq or awk
 SHELLS: Final = "sh", "ash", "bash", "dash", "ksh", "zsh"
+INTERPRETER: Final = rf"{'|'.join(SHELLS)}|fish|node|perl|ruby|python[\d.]*"
+SCRIPT_OPTION: Final = r"-[a-z]*[ce]"
 BARE_BRACES: Final = r"(?<![$%{])\{\}"  # as xargs and parallel write the item
 # In a command that has one of these, `{}` is empty JSON or another program's placeholder.
 EXPLAINS_BRACES: Final = r"\{name\}|LEASE_(NAME|RESULT)|\b(xargs|parallel|find|fd|jq)\b"
@@ -26,24 +28,34 @@ def substitute(command: Sequence[str], values: dict[str, str]) -> list[str]:
     return substituted
 
 
-def literal_placeholder_warning(command: Sequence[str]) -> str | None:
-    """Return a warning if a path or a shell script has a placeholder that would stay literal."""
-    for argument in substitute(command, dict.fromkeys(PLACEHOLDERS, "...")):
+def check_placeholders(command: Sequence[str], warn: Callable[[str], None]) -> None:
+    """Raise ValueError if a placeholder would stay literal. In a script, that can be intended."""
+    arguments = substitute(command, dict.fromkeys(PLACEHOLDERS, "..."))
+    warning = ""
+    for index, argument in enumerate(arguments):
         if "{" not in argument or not (match := re.search(EMBEDDED, argument)):
             continue
-        is_shell = os.path.basename(command[0]) in SHELLS
-        if is_shell or CODE_CHARACTERS.isdisjoint(argument):
-            variable = f'"$LEASE_{match[1].upper()}"'
-            return (
-                f"warning: {match[0]} is not substituted inside {argument!r}; "
-                f"use {variable} in a shell, as in: sh -c 'cp {variable} {variable}.bak'"
-            )
-    if _has_bare_braces(command):
-        return (
-            'warning: {} is not substituted; use {name} as a whole argument, or "$LEASE_NAME" '
-            "in a shell"
+        variable = f'"$LEASE_{match[1].upper()}"'
+        problem = (
+            f"{match[0]} is not substituted inside {argument!r}; "
+            f"use {variable} in a shell, as in: sh -c 'cp {variable} {variable}.bak'"
         )
-    return None
+        if not (re.search(CODE, argument) or _expects_script(arguments[:index])):
+            raise ValueError(problem)
+        if os.path.basename(command[0]) in SHELLS:
+            warning = warning or problem
+    if not warning and _has_bare_braces(command):
+        warning = (
+            '{} is not substituted; use {name} as a whole argument, or "$LEASE_NAME" in a shell'
+        )
+    if warning:
+        warn(f"warning: {warning}")
+
+
+def _expects_script(words: Sequence[str]) -> bool:
+    """Return whether the start of a command ends as `sh -c` or `perl -e` does."""
+    has_interpreter = any(re.fullmatch(INTERPRETER, os.path.basename(each)) for each in words)
+    return has_interpreter and bool(re.fullmatch(SCRIPT_OPTION, words[-1]))
 
 
 def _has_bare_braces(command: Sequence[str]) -> bool:
@@ -52,7 +64,7 @@ def _has_bare_braces(command: Sequence[str]) -> bool:
         return False
     is_shell = os.path.basename(command[0]) in SHELLS
     return any(
-        re.search(BARE_BRACES, argument) and (is_shell or CODE_CHARACTERS.isdisjoint(argument))
+        re.search(BARE_BRACES, argument) and (is_shell or not re.search(CODE, argument))
         for previous, argument in zip(["", *command], command, strict=False)
         if previous not in JSON_OPTIONS
     )

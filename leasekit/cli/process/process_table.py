@@ -6,6 +6,8 @@ import os
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from leasekit.backends.lock_holder import read_proc
+
 ZOMBIE: Final = "Z"
 # Indexes into the fields of /proc/PID/stat that follow the command name; see proc(5).
 STAT_STATE: Final = 0
@@ -13,6 +15,7 @@ STAT_PARENT: Final = 1
 STAT_GROUP: Final = 2
 STAT_SESSION: Final = 3
 STAT_START_TIME: Final = 19
+STAT_SIGNAL_MASKS: Final = slice(29, 32)  # the blocked, the ignored and the caught signals
 
 
 class ProcessId(NamedTuple):
@@ -30,6 +33,7 @@ class ProcessInfo(NamedTuple):
     parent: int
     group: int
     session: int
+    signal_masks: list[str]
 
 
 ProcessTable = dict[ProcessId, ProcessInfo]
@@ -57,19 +61,23 @@ def read_processes(*pids: int) -> ProcessTable:
                 parent=int(fields[STAT_PARENT]),
                 group=int(fields[STAT_GROUP]),
                 session=int(fields[STAT_SESSION]),
+                signal_masks=fields[STAT_SIGNAL_MASKS],
             )
     return processes
 
 
-def process_tree(pid: int) -> set[ProcessId]:
-    """Return a process and all its descendants."""
-    processes = list_processes()
-    pids = {pid}
-    while True:
-        children = {process.pid for process, info in processes.items() if info.parent in pids}
-        if children <= pids:
-            return {process for process in processes if process.pid in pids}
-        pids |= children
+def read_environment(pid: int) -> dict[str, str]:
+    """Return the variables with which a process started, or nothing if they cannot be read."""
+    entries = (each.partition("=") for each in read_proc(f"/proc/{pid}/environ").split("\0"))
+    return {name: value for name, _, value in entries if name}
+
+
+def has_ended_without(pid: int, signum: int) -> bool:
+    """Return whether a process is a zombie that could not have outlived that signal."""
+    return any(
+        info.state == ZOMBIE and not any(int(each) >> signum - 1 & 1 for each in info.signal_masks)
+        for info in read_processes(pid).values()
+    )
 
 
 def group_is_running(group: int) -> bool:

@@ -77,6 +77,11 @@ class Signals:
             self.grace_deadline = time.monotonic() + self._grace_seconds
         return True
 
+    def is_grace_over(self) -> bool:
+        """Return whether a grace period has passed, or another shutdown signal has ended it."""
+        deadline = self.grace_deadline
+        return deadline is not None and bool(self.received or time.monotonic() >= deadline)
+
     def sleep(self, seconds: float) -> None:
         """Sleep while no COMMAND is running. Raise Interrupted for a new or earlier signal."""
         if sys.platform == "linux":
@@ -94,6 +99,8 @@ class Signals:
             suspend(signum)
         if (signum in self._handled and not self._starts_grace(signum)) or self.received:
             raise Interrupted(self.received or signum)
+        if self.is_grace_over():
+            raise Interrupted(signal.SIGTERM)
 
     def defer(self) -> None:
         """Block the signals until `poll` or `sleep` consumes them, or the block exits."""

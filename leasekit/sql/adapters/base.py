@@ -16,6 +16,10 @@ COLON_PARAMETERS: Final = Dialect(parameter_format=":{}")
 PERCENT_PARAMETERS: Final = Dialect(parameter_format="%({})s")
 LIBPQ_IN_TRANSACTION: Final = 2, LIBPQ_IN_ERROR  # the first is PQTRANS_INTRANS
 GET_TRANSACTION_ID: Final = "SELECT txid_current_if_assigned()"
+COUNT_WRITES: Final = {
+    "sqlite": "SELECT total_changes()",
+    "postgresql": "SELECT sum(n_tup_ins + n_tup_upd + n_tup_del) FROM pg_stat_xact_user_tables",
+}
 
 _Result = TypeVar("_Result")
 
@@ -37,7 +41,7 @@ class TransactionWatch(NamedTuple):
     """
 
     may_be_open: Callable[[], bool]  # sends nothing to the database
-    is_same: Callable[[], bool] = lambda: True  # if it may be open; call it at most once
+    is_same: Callable[[], bool] = lambda: True  # if it may be open; True ends later savepoints
 
 
 class Adapter(ABC):
@@ -45,12 +49,13 @@ class Adapter(ABC):
 
     Attributes:
         engine: One of ENGINES.
+        target: The connection or session.
         is_async: Whether the methods must run on an event loop. Otherwise they never suspend.
     """
 
     is_async = False
 
-    def __init__(self, engine: str) -> None:
+    def __init__(self, engine: str, target: object) -> None:
         if engine not in ENGINES:
             raise ValueError(f"leasekit.sql supports only SQLite and PostgreSQL, not {engine!r}")
         if engine == "sqlite" and sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
@@ -58,6 +63,7 @@ class Adapter(ABC):
                 f"leasekit.sql requires SQLite 3.35 or later, not {sqlite3.sqlite_version}"
             )
         self.engine = engine
+        self.target = target
 
     @abstractmethod
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
@@ -80,6 +86,10 @@ class Adapter(ABC):
     @abstractmethod
     def has_transaction(self) -> bool:
         """Return whether the caller has begun a transaction, which is then the caller's to end."""
+
+    async def count_writes(self) -> int:
+        """Return a number that rises with each row that the open transaction writes."""
+        return int((await self.execute(COUNT_WRITES[self.engine], {}))[0][0])
 
     def would_join_transaction(self) -> bool:
         """Return whether `run_in_transaction` would leave the commit to an outer transaction."""
@@ -126,7 +136,9 @@ def watch_sqlite(connection: sqlite3.Connection, token: int) -> TransactionWatch
     """Mark the transaction with a savepoint, because SQLite has no transaction IDs."""
     savepoint = f"leases_{token}"
     connection.execute(f"SAVEPOINT {savepoint}")
-    # Releasing it commits nothing, and fails if the transaction has ended.
-    return TransactionWatch(
-        lambda: connection.in_transaction, lambda: bool(connection.execute(f"RELEASE {savepoint}"))
-    )
+
+    def is_same() -> bool:
+        connection.execute(f"RELEASE {savepoint}")  # fails if the transaction has ended
+        return bool(connection.execute(f"SAVEPOINT {savepoint}"))
+
+    return TransactionWatch(lambda: connection.in_transaction, is_same)

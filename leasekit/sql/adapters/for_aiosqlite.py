@@ -23,7 +23,7 @@ class AiosqliteAdapter(Adapter):
     is_async = True
 
     def __init__(self, connection: Any) -> None:
-        super().__init__("sqlite")
+        super().__init__("sqlite", connection)
         self._connection = connection
 
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:

@@ -27,7 +27,7 @@ class DjangoAdapter(Adapter):
     """Adapts `django.db.connection`, or an item of `django.db.connections`."""
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
-        super().__init__(connection.vendor)
+        super().__init__(connection.vendor, connection)
         self._connection = connection
 
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:

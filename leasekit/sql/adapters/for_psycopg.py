@@ -36,7 +36,7 @@ class _BasePsycopgAdapter(Adapter, Generic[_Connection]):
     """What does not depend on whether the connection is asynchronous."""
 
     def __init__(self, connection: _Connection) -> None:
-        super().__init__("postgresql")
+        super().__init__("postgresql", connection)
         # In pipeline mode, the driver does not know whether a transaction is open. A lost
         # connection keeps its mode, and must fail with its own error.
         if connection.info.pipeline_status and connection.info.status == psycopg.pq.ConnStatus.OK:

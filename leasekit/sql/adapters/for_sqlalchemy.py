@@ -34,7 +34,7 @@ class SQLAlchemyAdapter(Adapter):
 
     def __init__(self, target: Connection | Session, run_sync: RunSync | None = None) -> None:
         dialect = (target.get_bind() if isinstance(target, Session) else target).dialect
-        super().__init__(dialect.name)
+        super().__init__(dialect.name, target)
         if dialect.driver not in DRIVERS:
             raise ValueError(
                 f"leasekit.sql does not support the driver {dialect.driver!r}; "
@@ -77,6 +77,12 @@ class SQLAlchemyAdapter(Adapter):
     def has_transaction(self) -> bool:
         """Return whether SQLAlchemy has begun a transaction."""
         return self._target.in_transaction()
+
+    async def count_writes(self) -> int:
+        """Also count what a session has not flushed."""
+        target = self._target
+        pending = (target.new, target.dirty, target.deleted) if isinstance(target, Session) else ()
+        return await super().count_writes() + sum(map(len, pending))
 
     def would_join_transaction(self) -> bool:
         """Return whether a session is bound to a connection that has begun a transaction."""

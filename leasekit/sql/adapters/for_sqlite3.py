@@ -24,7 +24,7 @@ class SQLiteAdapter(Adapter):
     """Adapts a `sqlite3.Connection`."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
-        super().__init__("sqlite")
+        super().__init__("sqlite", connection)
         self._connection = connection
         # Since Python 3.12. With False, a transaction is always open. With True, the connection's
         # `commit` and `rollback` methods do nothing.
