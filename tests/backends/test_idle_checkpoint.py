@@ -275,25 +275,10 @@ class FullDiskTest(IdleCheckpointTestCase):
                 self.poll()
         self.assertEqual(attempts.call_count, 1)
 
-    def test_only_a_privileged_user_can_use_the_reserved_blocks(self):
-        for user, capabilities, options, expected in (
-            (1000, "0000000000000000", "rw", False),
-            (0, "0000000000000000", "rw", True),
-            (1000, "0000000001000000", "rw", True),
-            (1000, "0000000000000000", "rw,resuid=1000", True),
-            (1000, "0000000000000000", "rw,resgid=100", True),
-        ):
-            files = {
-                "/proc/self/status": f"CapEff:\t{capabilities}\nCapBnd:\t000001ffffffffff\n",
-                "/proc/self/mounts": f"/dev/sda1 / ext4 {options} 0 0\n",
-            }
-            self.write()
-            with (
-                self.disk(free=0, reserved=10**6),
-                mock.patch("os.geteuid", return_value=user),
-                mock.patch.object(disk_space, "read_proc", files.get),
-            ):
-                self.assertEqual(self.copies(), expected, files)
+    def test_reserved_blocks_do_not_count_even_for_root(self):
+        self.write()
+        with self.disk(free=0, reserved=10**6), mock.patch("os.geteuid", return_value=0):
+            self.assertFalse(self.copies())
 
     def test_disk_that_may_compress_has_room(self):
         self.write()

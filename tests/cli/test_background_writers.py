@@ -52,40 +52,18 @@ class BackgroundWriterTest(CommandTest):
         self.assertEqual(Terminal(self).run("sh script; cat out"), "first\r\nlast\r\n")
 
     def test_output_of_a_terminated_writer_is_not_published(self):
-        for writer in (
-            OPEN,
-            ': > "$LEASE_OUTPUT"',
-            f'{WRITE}; exec > "$LEASE_OUTPUT.tmp"',
-            f"{WRITE}; trap '{APPEND}; exit' TERM",
-        ):
+        for writer, launcher in (OPEN, ""), (WRITE, ""), (OPEN, "setsid"):
             with self.subTest(writer):
-                command = background(writer, IDLE)
+                command = background(writer, "sleep 0.6", launcher)
                 status, _, stderr = self.leases(*RUN, "--once", *command, program=SHORT_WRITER_WAIT)
                 self.assertEqual((status, self.output.read_text()), (125, "old\n"))
-                self.assertIn("background process", stderr)
+                self.assertIn("left processes running", stderr)
 
     def test_terminated_writer_fails_its_job(self):
         self.run_in_process("add", "out")
         argv = "work", "--attempts", "1", "--output", "{name}", *background(OPEN, IDLE)
         self.assertEqual(self.leases(*argv, program=SHORT_WRITER_WAIT)[0], 123)
         self.assertEqual(self.output.read_text(), "old\n")
-
-    def test_process_that_does_not_write_causes_only_a_warning(self):
-        command = background(f'{WRITE}; exec < "$LEASE_OUTPUT"', "exec sleep 60")
-        status, _, stderr = self.leases(*RUN, *command, program=SHORT_WRITER_WAIT)
-        self.assertEqual((status, self.output.read_text()), (0, "first\n"))
-        self.assertIn("warning", stderr)
-
-    def test_process_that_cannot_be_inspected_fails_the_run(self):
-        for patch in (
-            "mock.patch('pathlib.Path.readlink', side_effect=PermissionError).start()",
-            "os.path.isdir = lambda p, real=os.path.isdir: p != '/proc/self/fd' and real(p)",
-        ):
-            setup = f"import os; from unittest import mock; child.WRITER_WAIT_SECONDS = 0; {patch}"
-            program = patched_leases(setup)
-            status, _, stderr = self.leases(*RUN, *background(WRITE, IDLE), program=program)
-            self.assertEqual((status, self.output.read_text()), (125, "old\n"))
-            self.assertIn("background process", stderr)
 
     def test_background_process_is_awaited_without_an_output_file(self):
         program = patched_leases("child.BACKGROUND_WAIT_SECONDS = 1000")

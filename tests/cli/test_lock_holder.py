@@ -67,10 +67,10 @@ class LockHolderTest(CommandTest):
             self.assertEqual(self.run_in_process("status")[2], "")
             description = describe_lock_holder(str(self.db))
             self.assertRegex(description, rf"^process {os.getpid()} \(.+\) holds the write lock$")
-            with mock.patch("os.major", return_value=0):  # on btrfs, the device numbers differ
+            with mock.patch("os.minor", return_value=4095):  # on btrfs, the device numbers differ
                 self.assertEqual(describe_lock_holder(str(self.db)), description)
-            with mock.patch("os.major", return_value=4095):  # the same inode on another device
-                self.assertEqual(describe_lock_holder(str(self.db)), "")
+                with mock.patch("os.path.samestat", return_value=False):  # only the inode is equal
+                    self.assertEqual(describe_lock_holder(str(self.db)), "")
             message = f"file is not a database (database: {self.db})"  # not caused by a lock
             self.assertEqual(explain_error(sqlite3.DatabaseError(message)), message)
 

@@ -80,7 +80,7 @@ class LogDirTest(CommandTest):
 
     def test_output_is_kept_after_the_worker_is_killed(self):
         add("a", db=self.db)
-        self.work("kill -KILL $PPID; sleep 0.2; echo alive >&2")
+        self.work("trap '' TERM; kill -KILL $PPID; sleep 0.2; echo alive >&2")
         self.assertEqual(self.wait_for_text("logs/a.1.err"), "alive\n")
 
     def test_directory_is_created_again_after_a_cleanup(self):

@@ -13,6 +13,7 @@ from datetime import date
 from unittest import mock
 
 from leasekit import GiveUp, Retry, add, cancel, history, hold, resolve, retry, status, work
+from leasekit.cli.display.causes import digest_keys
 from leasekit.cli.display.shell import format_command
 from tests.support.commands import LEASES, CommandTest
 from tests.support.slow import slow
@@ -211,7 +212,10 @@ class OutageTest(RepairTestCase):
     def test_step_that_differs_only_in_a_number_has_its_own_group(self):
         self.make_unknown("a", step="mail/1")
         self.make_unknown("b", step="mail/2")
-        self.run_command("leases resolve a mail/1 --attempt 1 --same-reason --count 1 --again")
+        command = "leases resolve a mail/1 --attempt 1 --same-reason --count 1 --again"
+        status_code, _, stderr = self.run_in_process(*command.split()[1:])
+        self.assertEqual((status_code, "--count and --keys" in stderr), (2, True))
+        self.run_command(f"{command} --keys {digest_keys(status('a').jobs[0].effects)}")
         self.assertEqual(self.names("unknown"), {"b"})
 
     def test_large_group_in_another_state_gets_commands_that_work(self):
@@ -274,7 +278,7 @@ class OutageTest(RepairTestCase):
         self.make_unknown("c", queue="mail")
         with suppress(ZeroDivisionError), hold("not a job", once=True) as held:
             held.effect("mail", lambda key: 1 / 0)
-        self.assertRegex(self.run_in_process("retry")[2], "resolve`: 3")
+        self.assertRegex(self.run_in_process("retry", "--all")[2], "resolve`: 3")
         self.assertRegex(self.run_in_process("retry", "--queue", "mail")[2], "resolve`: 1")
         self.assertNotIn("resolve", self.run_in_process("retry", "--queue", "other")[2])
 

@@ -8,19 +8,20 @@ import signal
 import sqlite3
 import subprocess
 import sys
+import unittest
 from contextlib import closing
 from pathlib import Path
 from typing import Final
 from unittest import mock
 
-from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
+from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest, patched_leases
 from tests.support.settings import encodable, make_executable
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
 PRINT_ARGV: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.argv[1:]))")
 SPECIAL_NAMES: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "отчёт 报告"
-SPECIAL_ARGUMENTS: Final = *SPECIAL_NAMES, "--", "", "a=b={name}"
+SPECIAL_ARGUMENTS: Final = *SPECIAL_NAMES, "--", "", "a=b='{name}'"
 CANCEL_AFTER_RENAME: Final = """
 from leasekit import cancel
 from leasekit.output.publish import StagedFile
@@ -70,14 +71,29 @@ class InvocationTest(CommandTest):
             )
             self.assertEqual((status, json.loads(stdout), stderr), (0, list(SPECIAL_ARGUMENTS), ""))
 
-    def test_placeholder_must_be_a_whole_argument_or_value(self) -> None:
-        arguments = "{name}", "to={name}", "{name}s", "a={name}=b", "x{output}", "--to={output}"
+    def test_placeholder_is_substituted_as_a_whole_argument_or_value(self) -> None:
+        arguments = "{name}", "to={name}", "--to={output}"
         stdout = self.run_in_process(
             "run", "--output", "o", "n", "--ttl", "9", "--", *PRINT_ARGV, *arguments
         )[1]
         *argv, path = json.loads(stdout)
-        self.assertEqual(argv, ["n", "to=n", "{name}s", "a={name}=b", "x{output}"])
+        self.assertEqual(argv, ["n", "to=n"])
         self.assertRegex(path, r"^--to=/.*/\.o\.leases-[^/]+/o$")
+
+    def test_once_refuses_a_name_that_no_shell_has_expanded(self) -> None:
+        self.assertEqual(self.run_in_process("run", "dump/$(date)", "--once", "true")[0], 2)
+        self.assertEqual(self.run_in_process("run", "dump/$(date)", "true")[0], 0)
+
+    @slow
+    @unittest.skipUnless(sys.platform == "linux", "it requires /proc")
+    def test_command_gets_the_locale_that_leases_was_given(self) -> None:
+        base = {k: v for k, v in self.environment.items() if not k.startswith(("LC_", "LANG"))}
+        script = 'echo "${LC_CTYPE-unset}"'
+        for given in {}, {"LC_CTYPE": "C"}, {"LC_CTYPE": "C.UTF-8"}:
+            effect = *LEASES, "effect", "step", "sh", "-c", script
+            for argv in ("run", "a", "sh", "-c", script), ("run", str(given), "--once", *effect):
+                stdout = self.leases(*argv, env=base | given)[1]
+                self.assertEqual(stdout, given.get("LC_CTYPE", "unset") + "\n")
 
     @slow
     def test_nested_run_does_not_inherit_lease_output(self) -> None:
@@ -190,9 +206,8 @@ class OutcomeTest(CommandTest):
         ):
             result = self.run_in_process("run", "a", "--once", "-q", "--", "sh", "-c", command)
             self.assertEqual(result, (status, stdout, ""))
-        self.assertEqual(
-            self.run_in_process("run", "a", "true"), (0, "", "leases: 'a' is already done\n")
-        )
+        status, _, stderr = self.run_in_process("run", "a", "-q", "true")
+        self.assertEqual((status, "already done; pass --once" in stderr), (125, True))
         self.assertEqual(self.run_in_process("reconcile", "-q"), (0, "", ""))
 
 
@@ -255,9 +270,7 @@ class ContentionTest(CommandTest):
                 connection.execute("UPDATE lease SET deadline = 0")
             copy = "cp", "/dev/null", "{output}"
             exit_status, stdout, stderr = self.run_in_process("run", "a", *report, *copy)
-            self.assertEqual((exit_status, stdout), (0, ""))
-            warning = "leases: .* is still running .*\n" if sys.platform == "linux" else ""
-            self.assertRegex(stderr, f"^{warning}$")
+            self.assertEqual((exit_status, stdout, stderr), (0, "", ""))
             (self.folder / "go").write_text(f"{status}\n")
             stderr = holder.communicate(timeout=TIMEOUT_SECONDS)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)

@@ -66,13 +66,12 @@ class CleanupTest(ScriptTestCase):
         environment = {**self.environment, "PYTHONUNBUFFERED": "1"}
         self.assertEqual(self.leases("run", "a", "true", stdout=terminal, env=environment)[0], 0)
 
-    def test_background_processes_are_terminated(self) -> None:
+    def test_background_processes_are_terminated_and_fail_the_run(self) -> None:
         trap = """trap 'echo ended > report.md; exit' TERM"""
         background = f"({trap}; echo > begun; while :; do sleep 0.02; done) & "
         process = self.start_script(background + UNTIL_BEGUN)
-        self.assertEqual(process.wait(TIMEOUT_SECONDS), 0)
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 125)
         self.assertEqual((self.folder / "report.md").read_text(), "ended\n")
-        self.assertIn("warning: terminated processes", process.stderr.read())
 
     def test_process_that_ignores_sigterm_is_killed(self) -> None:
         ignore_sigterm = 'trap "" TERM; echo > begun; while :; do sleep 0.02; done'
@@ -81,7 +80,8 @@ class CleanupTest(ScriptTestCase):
         self.assertEqual(process.stderr.read().count("SIGKILL"), 1)
         script = f"({ignore_sigterm}) & {UNTIL_BEGUN}"
         process = self.start_script(script, "--quiet", program=SHORT_GRACE)
-        self.assertEqual((process.wait(TIMEOUT_SECONDS), process.stderr.read()), (0, ""))
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 125)
+        self.assertNotIn("SIGKILL", process.stderr.read())
 
     def test_killing_the_service_of_a_start_script_is_reported(self) -> None:
         service = '(trap "" TERM; echo > begun; exec sleep 100); :'
@@ -115,16 +115,16 @@ class CleanupTest(ScriptTestCase):
         wait_at_exit = "import atexit; atexit.register(lambda: os.waitpid(-1, os.WNOHANG))"
         program = patched_leases(f"{BECOME_SUBREAPER}; {wait_at_exit}")
         status, _, stderr = self.leases("run", "a", "--", "sh", "-c", "sleep 60 &", program=program)
-        self.assertEqual(status, 0)
+        self.assertEqual(status, 125)
         self.assertIn(os.strerror(errno.ECHILD), stderr)
 
     def test_wait_for_an_unkillable_process_is_bounded(self) -> None:
         program = patched_leases("child.KILL_GRACE_SECONDS = 0.1" + DENY_SIGNALS)
-        self.assertEqual(self.leases("run", "a", "-q", "true", program=program), (0, "", ""))
+        self.assertEqual(self.leases("run", "a", "-q", "false", program=program), (1, "", ""))
 
     def test_orphaned_command_cannot_publish_after_a_takeover(self) -> None:
         write = (
-            "echo > begun; until read a < go; do sleep 0.02; done 2> /dev/null; "
+            "trap '' TERM; echo > begun; until read a < go; do sleep 0.02; done 2> /dev/null; "
             'echo old > "$LEASE_OUTPUT" || echo "refused" > end'
         )
         process = self.start_script(write, "--output", "report.md", "--ttl", "0.2")

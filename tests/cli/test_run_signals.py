@@ -35,12 +35,37 @@ class SignalTest(ScriptTestCase):
             self.assertEqual(process.returncode, 7)
 
     @slow
-    def test_success_after_a_shutdown_signal_is_reported(self) -> None:
-        script = "trap 'exit 0' INT; echo > begun; while :; do sleep 0.02; done"
-        process = self.start_script(script, "--once", "--quiet")
-        process.send_signal(signal.SIGINT)
-        self.assertRegex(process.communicate(timeout=TIMEOUT_SECONDS)[1], "warning: .* SIGINT")
-        self.assertEqual(process.returncode, 0)
+    def test_status_0_after_a_shutdown_signal_publishes_and_records_nothing(self) -> None:
+        script = "trap 'exit 0' INT HUP; echo half; echo > begun; while :; do sleep 0.02; done"
+        for options, signum, status in (
+            (("--once",), signal.SIGINT, 125),
+            (("--output", "out", "--stdout"), signal.SIGHUP, 125),
+            ((), signal.SIGINT, 0),
+        ):
+            process = self.start_script(script, "--quiet", *options)
+            process.send_signal(signum)
+            stderr = process.communicate(timeout=TIMEOUT_SECONDS)[1]
+            self.assertEqual((process.returncode, signum.name in stderr), (status, bool(status)))
+        (kept,) = self.folder.rglob("out")
+        self.assertEqual((kept.parent.name, kept.read_text()), (".out.kept-refused", "half\n"))
+
+    @slow
+    def test_grace_lets_the_command_finish_or_else_stops_it(self) -> None:
+        output = self.folder / "out"
+        for grace, seconds, status, text in ("60", 0.3, 0, "0.3\n"), ("0.1", 60, -15, "0.3\n"):
+            write = f'echo {seconds} >> "$LEASE_OUTPUT"'
+            script = f"trap : TERM; echo > begun; sleep {seconds}; {write}"
+            process = self.start_script(script, "--output", "out", "--grace", grace)
+            process.terminate()
+            self.assertEqual((process.wait(TIMEOUT_SECONDS), output.read_text()), (status, text))
+            process = self.start(
+                "edit", "out", "--grace", grace, "sh", "-c", f"kill $PPID; {script}"
+            )
+            self.assertEqual(
+                (process.wait(TIMEOUT_SECONDS), output.read_text()),
+                (status, text * 2 if status == 0 else text),
+            )
+            output.write_text(text)
 
     @slow
     def test_sigint_that_kills_the_command_also_kills_leases(self) -> None:

@@ -255,7 +255,7 @@ class SalvageTest(DatabaseTestCase):
         work(lambda held: perform(held) / 0, attempts=1, db=self.db)
         self.zero_overflow_pages(b"MARK")
         self.assertRegex(self.salvage(), "'leases_effect': .* 'end', 'middle' is partly erased")
-        self.run_in_process("retry", "--db", str(self.db))
+        self.run_in_process("retry", "--all", "--db", str(self.db))
         work(perform, db=self.db)
         self.assertRaises(JobFailed, result, "end", db=self.db)
         for name in "end", "middle":

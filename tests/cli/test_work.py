@@ -5,13 +5,16 @@ from __future__ import annotations
 import errno
 import signal
 import sys
+import unittest
+from pathlib import Path
 from typing import Final
 from unittest import mock
 
+from leasekit import retry
 from leasekit.backends.urls import locate
 from leasekit.events.logger import warn_once
 from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
-from tests.support.commands import TIMEOUT_SECONDS, Terminal
+from tests.support.commands import TIMEOUT_SECONDS, Terminal, patched_leases
 from tests.support.slow import slow
 from tests.support.wal_files import list_files
 
@@ -106,13 +109,40 @@ class WorkTest(QueueCommandTestCase):
         terminal.expect("ready> ")
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
-    def test_retry_without_names_requeues_all_failed_jobs(self) -> None:
+    def test_retry_requeues_all_failed_jobs_only_if_it_is_told_to(self) -> None:
         self.run_in_process("add", "a", "b", "c")
         self.run_in_process("cancel", "c")
         self.run_in_process("work", "--attempts", "1", "-q", "false")
-        self.assertEqual(self.run_in_process("retry"), (0, "", "leases: jobs requeued: 2\n"))
+        for arguments in (), ("--all", "a"):
+            self.assertEqual(self.run_in_process("retry", *arguments)[0], 2)
+        self.assertRaisesRegex(ValueError, "all=True", retry, *[], db=self.db)
+        self.assertRaises(ValueError, retry, "a", all=True, db=self.db)
+        self.assertEqual(
+            self.run_in_process("retry", "--all"), (0, "", "leases: jobs requeued: 2\n")
+        )
         expected = [("a", "open", 0), ("b", "open", 0), ("c", "cancelled", 0)]
         self.assertEqual(self.jobs(), expected)
+
+    def test_list_of_queues_is_refused_unless_it_is_a_queue_with_jobs(self) -> None:
+        commands = (
+            ("work", "--queue", "a,b", "true"),
+            ("status", "--queue", "a,b", "--check"),
+            ("retry", "--queue", "a,b"),
+        )
+        self.run_in_process("add", "job", "--queue", "a")
+        for argv in commands:
+            status, _, stderr = self.run_in_process(*argv)
+            self.assertEqual((status, "comma" in stderr), (2, True), argv)
+        self.run_in_process("add", "other", "--queue", "a,b")
+        self.assertEqual([self.run_in_process(*argv)[0] for argv in commands], [0, 0, 0])
+        self.assertEqual(self.jobs(), [("job", "open", 0), ("other", "done", 1)])
+
+    def test_job_that_leaves_a_process_running_is_given_up_at_once(self) -> None:
+        self.run_in_process("add", "a")
+        program = patched_leases("child.BACKGROUND_WAIT_SECONDS = 0")
+        status, _, stderr = self.leases("work", "sh", "-c", "sleep 60 &", program=program)
+        self.assertEqual((status, self.jobs()), (123, [("a", "given up", 1)]))
+        self.assertRegex(stderr, "`wait`.*`kill`.*`setsid`.*the job has run")
 
     def test_each_job_publishes_its_own_file(self) -> None:
         self.run_in_process("add", "a", "b/c")
@@ -187,13 +217,29 @@ class SignalTest(QueueCommandTestCase):
             self.assertEqual(worker.returncode, -signum)
             self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
-    def test_job_that_succeeds_during_shutdown_is_completed(self) -> None:
+    def test_status_0_after_a_forwarded_signal_gives_the_job_up(self) -> None:
         self.run_in_process("add", "a", "b")
         worker = self.start_worker(command=f"trap '' TERM; {WAIT_FOR_GO}")
         worker.send_signal(signal.SIGTERM)
         (self.folder / "go").write_text("0\n")
         self.assertEqual(worker.wait(TIMEOUT_SECONDS), -signal.SIGTERM)
-        self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "open", 0)])
+        self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "open", 0)])
+        self.assertIn("--grace", worker.stderr.read())
+
+    @unittest.skipUnless(sys.platform == "linux", "it requires /proc")
+    def test_command_that_ended_before_the_signal_is_done_unless_it_had_a_trap(self) -> None:
+        """A supervisor can signal the command too, which then ends before the worker looks."""
+        for name, trap, state in ("plain", "", "done"), ("trapped", "trap : TERM;", "given up"):
+            self.run_in_process("add", name)
+            worker = self.start(
+                "work", "sh", "-c", f"{trap} sleep 0.1; echo $$ > {name}; kill -STOP $PPID"
+            )
+            stat = Path(f"/proc/{int(self.wait_for_text(name))}/stat")
+            self.wait_until(lambda stat=stat: ") Z" in stat.read_text(), "the command has ended")
+            worker.terminate()
+            worker.send_signal(signal.SIGCONT)
+            worker.wait(TIMEOUT_SECONDS)
+            self.assertIn((name, state, 1), self.jobs())
 
     def test_sigusr1_is_forwarded_without_stopping_the_worker(self) -> None:
         self.run_in_process("add", "a", "b")

@@ -149,7 +149,7 @@ class UnknownStateTest(JobTestCase):
         for function in retry, forget:
             with self.assertRaisesRegex(ValueError, "outcome of an effect is unknown"):
                 function("job")
-        self.assertEqual((retry(), add("job"), forget(before=0)), ([], 0, 0))
+        self.assertEqual((retry(all=True), add("job"), forget(before=0)), ([], 0, 0))
         with self.assertRaisesRegex(Closed, "resolve"), self.hold():
             pass
         self.assert_job("unknown", 1)

@@ -5,6 +5,7 @@ import sys
 from contextlib import suppress
 
 from leasekit import LeaseLost, add, cancel, forget, history, hold, resolve, retention, retry
+from leasekit.events.logger import get_logger
 from tests.events.support import HistoryTestCase, fail
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block
 from tests.support.queues import succeed
@@ -12,6 +13,21 @@ from tests.support.slow import slow
 
 
 class LoggerTest(HistoryTestCase):
+    def test_record_has_no_secret_and_keeps_its_exception_if_it_can(self):
+        def handler(held):
+            if held.name == "message":
+                raise ConnectionError(f"cannot reach {url}")
+            int(None, password="hunter2")
+
+        url = "https://shop:hunter2@shop.invalid"
+        add("message", "source")
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.work(handler, attempts=1)
+            get_logger().warning("%s", url)
+        self.assertNotIn("hunter2", "".join(logs.output))
+        self.assertEqual(["Traceback" in line for line in logs.output], [True, True, False])
+        self.assertEqual([bool(each.exc_info) for each in logs.records], [False, True, False])
+
     @slow
     def test_each_event_is_logged_once_with_its_fields(self):
         def interrupt(held):
@@ -21,7 +37,7 @@ class LoggerTest(HistoryTestCase):
             add("a")
             self.assertRaises(KeyboardInterrupt, self.work, interrupt)
             self.work(fail, attempts=2)
-            retry()
+            retry(all=True)
             self.work(lambda held: self.work_as_rival(succeed))
             forget("a")
             self.assertRaises(ValueError, forget, "a")

@@ -4,7 +4,10 @@
 """
 
 import json
+import os
 import unittest
+from unittest import mock
+from urllib.parse import quote
 
 from leasekit.text import storable_text
 
@@ -27,6 +30,21 @@ Command '['curl', '-H', 'X-Api-Key: ***', '-d', 'client_secret=***&scope=a']' fa
 Illegal header value b'Bearer ***\n'
 Headers([('x-api-key', '***'), ('accept', '*/*')])
 requests.get("https://api.example.com/v1?token=***", timeout=5)
+"""
+WITH_POSITIONED_SECRET = """
+404 Not Found for url: https://hooks.slack.com/services/T0123ABCD/B0456EFGH/***
+Max retries exceeded with url: /api/webhooks/123456789/*** (Caused by NameResolutionError)
+for url 'https://api.telegram.org/bot123456:***/sendMessage'
+https://a.webhook.office.com/webhookb2/a@b/IncomingWebhook/***/c
+Command '['curl', '-u', 'shop:***', 'https://example.com']' returned non-zero exit status 7.
+Command 'curl -sS --user shop:*** https://example.com' timed out
+Command '['mysqldump', '-h', 'db', '-p***', 'shop']' returned non-zero exit status 2.
+sshpass -p *** ssh -p 2222 backup
+docker login -u shop -p '***' registry.example.com
+['redis-cli', '-h', 'cache', '-a', '***', 'ping']
+['aws', 'configure', '--secret-access-key', '***', '--token', '***']
+openssl enc -pass pass:*** -in a
+DRIVER=x;UID=shop;PWD=***;AccountKey=***;Timeout=5
 """
 WITH_QUOTED_SECRET = """
 requests.get(url, params={"api_key": ***, "page": 2})
@@ -56,16 +74,32 @@ https://api.example.com/?sort_key=name&monkey=1&code=404
 WWW-Authenticate: Bearer error="invalid_token"; missing bearer credentials; token: expired
 if password == expected:
 SyntaxError: unexpected token: '}'
+mkdir -p out; ssh -p 2222 host; docker run -u 1000:1000 -p 80:80 image; mysql -P 3306 -p shop
+docker login --password-stdin example.com; the option --token is required
 """
 
 
 class RedactionTest(unittest.TestCase):
     def test_only_the_secret_is_replaced(self):
-        for lines, secret in (WITH_SECRET, SECRET), (WITH_QUOTED_SECRET, "'two words'"):
+        for lines, secret in (
+            (WITH_SECRET, SECRET),
+            (WITH_POSITIONED_SECRET, "Kq_81x-Zz9f3"),
+            (WITH_QUOTED_SECRET, "'two words'"),
+        ):
             for line in lines.strip().splitlines():
                 with self.subTest(line):
                     self.assertEqual(storable_text(line.replace("***", secret)), line)
                     self.assertEqual(storable_text(line), line)
+
+    def test_long_value_of_a_variable_with_a_secrets_name(self):
+        variables = {
+            "SMTP_PASSWORD": "correct\\horse battery",
+            "A_TOKEN": "short",
+            "TOKEN_URL": "a long plain value",
+        }
+        with mock.patch.dict(os.environ, variables):
+            text = storable_text(f"{[*variables.values()]} {quote(variables['SMTP_PASSWORD'])}")
+        self.assertEqual(text, "['***', 'short', 'a long plain value'] ***")
 
     def test_json_inside_json(self):
         text = json.dumps({"password": 'two "quoted" words', "user": "ada"})

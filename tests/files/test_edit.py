@@ -11,6 +11,7 @@ import pickle
 import shutil
 import signal
 import stat
+import subprocess
 import sys
 import threading
 import unittest
@@ -20,13 +21,15 @@ from functools import partial
 from pathlib import Path
 from unittest import mock
 
-from leasekit import Changed, coroutines, edit
+from leasekit import Changed, LeaseLost, coroutines, edit
 from leasekit.files import swap
 from leases import LeasesError
 from tests.files.fixtures import EditTestCase
 from tests.output.fixtures import IS_ROOT, USER
+from tests.support.commands import ROOT
 from tests.support.core import mounted_as
-from tests.support.holds import run_empty_block, write_output
+from tests.support.holds import clock_ahead, run_empty_block, write_output
+from tests.support.slow import slow
 
 INVALID_RENAME_FLAGS = 99  # renameat2 fails with EINVAL, as on a file system without exchange
 
@@ -113,7 +116,9 @@ class EditTest(EditTestCase):
             self.assertEqual((held.input.read_text(), held.output.read_text()), ("", ""))
             write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
-        self.assertEqual(self.file.stat().st_mode, self.db.stat().st_mode)
+        (plain := self.file.with_name("plain")).touch()
+        self.assertEqual(self.file.stat().st_mode, plain.stat().st_mode)
+        plain.unlink()
         self.file.unlink()
         with self.assertRaises(Changed), edit(self.file) as held:
             write_output(held, "ours")
@@ -336,12 +341,43 @@ class LinuxVariantTest(EditTestCase):
         libc.syscall.assert_not_called()
         self.assertEqual(self.file.read_text(), "ours")
 
-    def test_plain_rename_warns(self) -> None:
-        with mock.patch.object(swap, "SWAP", INVALID_RENAME_FLAGS), edit(self.file) as held:
-            write_output(held, "ours")
+    def test_plain_rename_requires_a_lease_that_is_still_held(self) -> None:
+        with mock.patch.object(swap, "SWAP", INVALID_RENAME_FLAGS):
+            with mock.patch.dict(os.environ, LEASES_DB=""):
+                with self.assertRaisesRegex(OSError, "--db"), edit(self.file):
+                    self.fail("the work has started")
+            with edit(self.file, db=self.db) as held:
+                write_output(held, "ours")
+            self.assertEqual(self.warnings, [])
+            with self.assertRaises(LeaseLost), edit(self.file, db=self.db, ttl=600) as held:
+                write_output(held, "stale")
+                with clock_ahead(hours=1):
+                    run_empty_block(edit(self.file, db=self.db))
         self.assertEqual(self.file.read_text(), "ours")
-        (warning,) = self.warnings
-        self.assertIn("atomic exchange is unavailable", warning)
+
+    @slow
+    @unittest.skipUnless(
+        shutil.which("setpriv") and os.geteuid() == 0, "it requires root and setpriv"
+    )
+    def test_writer_of_another_users_file_is_noticed_without_cap_lease(self) -> None:
+        code = (
+            "import sys, leasekit\nwith leasekit.edit(sys.argv[1]) as h: h.output.write_text('x')"
+        )
+
+        def edit_without(capabilities):
+            drop = "setpriv", f"--bounding-set={capabilities}", f"--inh-caps={capabilities}"
+            command = *drop, sys.executable, "-c", code, self.file
+            return subprocess.run(
+                command, cwd=ROOT, capture_output=True, text=True, check=False
+            ).stderr
+
+        os.chown(self.file, 12345, 12345)
+        with self.file.open("a"):
+            self.assertIn("open for writing", edit_without("-lease"))
+        self.assertIn("CAP_LEASE", edit_without("-lease,-setuid"))
+        self.assertNotEqual(self.file.read_text(), "x")
+        edit_without("-lease")
+        self.assertEqual(self.file.read_text(), "x")
 
     def test_modified_input_keeps_its_base_without_an_exchange(self) -> None:
         with mock.patch.object(swap, "SWAP", INVALID_RENAME_FLAGS):

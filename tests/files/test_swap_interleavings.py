@@ -169,7 +169,7 @@ class SwapChecker:
         try:
             self._base = self._file_digest(FILE)
             self._call("create", editor, self._base | {editor})
-            return swap.replace_if_unchanged(editor, FILE, self._base)
+            return swap.replace_if_unchanged(editor, FILE, self._base, lambda: None)
         except ReplayExhausted as exhausted:
             return exhausted.call
 
@@ -188,13 +188,15 @@ class SwapChecker:
         return self._call("digest", path, check_writers and self.detects_writers)
 
     def _exchange(self, new: str, file: str) -> bool:
-        self._call("exchange" if self.can_exchange else "rename", new, file)
+        if self.can_exchange:
+            self._call("exchange", new, file)
         return self.can_exchange
 
     def _patch_system_calls(self) -> AbstractContextManager[object]:
         model_os = SimpleNamespace(
             link=partial(self._call, "link"),
             unlink=partial(self._call, "unlink"),
+            replace=partial(self._call, "rename"),
             path=SimpleNamespace(lexists=partial(self._call, "exists")),
         )
         return mock.patch.multiple(

@@ -246,21 +246,26 @@ class EarlyExitTest(QueueTestCase):
         with self.assertLogs("leasekit", "WARNING"):
             running.close()
 
-    def test_sys_exit_logs_the_discarded_output(self):
-        with self.assertLogs("leasekit", "WARNING") as logs, self.assertRaises(SystemExit):
-            with hold("a", output=self.file) as held:
-                write_output(held, "finished")
-                sys.exit(0)
-        self.assertIn("report.md", logs.output[0])
-        self.assertFalse(self.file.exists())
+    def test_sys_exit_with_status_0_fails_and_keeps_the_output(self):
+        with self.assertRaises(SystemExit) as caught, hold("a", output=self.file) as held:
+            write_output(held, "finished")
+            sys.exit(0)
+        self.assertRegex(caught.exception.code, "kept in .*report.md")  # a message means status 1
+        (kept,) = self.file.parent.glob(".*/report.md")
+        self.assertEqual((kept.read_text(), self.file.exists()), ("finished", False))
 
-    def test_sys_exit_logs_the_missing_completion(self):
+    def test_sys_exit_keeps_any_other_status_or_one_that_discards_nothing(self):
+        for code, options in (3, {"once": True}), (0, {"output": self.file}):
+            with self.assertRaises(SystemExit) as caught, hold("a", **options):
+                sys.exit(code)
+            self.assertEqual(caught.exception.code, code)
+
+    def test_sys_exit_with_status_0_fails_without_the_completion(self):
         async def main():
             async with coroutines.hold("a", once=True):
                 sys.exit(0)
 
-        with self.assertLogs("leasekit", "WARNING"):
-            self.assertRaises(SystemExit, asyncio.run, main())
+        self.assertRaisesRegex(SystemExit, "not recorded as done", asyncio.run, main())
         self.assert_released("a")
 
     def test_sys_exit_is_quiet_if_nothing_is_lost(self):

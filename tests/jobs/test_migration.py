@@ -384,7 +384,7 @@ class NewerSchemaTest(SchemaTestCase):
             "status",
             "cancel waiting",
             "retry cancelled",
-            "retry",
+            "retry --all",
             "forget done",
             "forget --before 0",
             "check",

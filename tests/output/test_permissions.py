@@ -69,6 +69,16 @@ class PermissionsTest(UnprivilegedTestCase):
         self.file.write_text("old")
         self.file.chmod(0o640)
 
+    def test_acl_that_cannot_be_copied_is_refused_before_the_work(self) -> None:
+        self.set_attribute(ACL_ATTRIBUTE, ONE_READER_ACL)
+        with mock.patch.dict(vars(os)):
+            del os.listxattr
+            with self.assertRaisesRegex(PermissionError, "ACL"), hold("a", output=self.file):
+                self.fail("the work has started")
+            os.removexattr(self.file, ACL_ATTRIBUTE)
+            with hold("a", output=self.file) as held:
+                write_output(held, "new")
+
     def set_attribute(self, name: str, value: bytes, path: Path | None = None) -> None:
         """Set an extended attribute, or skip the test if that is unsupported."""
         try:

@@ -112,17 +112,29 @@ class OutputPathTest(HoldTestCase):
 
 
 class SiblingTest(HoldTestCase):
-    def test_file_beside_the_output_is_named_in_a_warning(self):
+    def test_file_beside_the_output_keeps_it_from_being_published(self):
         def write(held):
             write_output(held, "See the chart")
-            held.output.with_name("chart.svg").touch()
+            held.output.with_name("chart.svg").write_text(str(held.epoch))
 
+        file = self.folder / "a.md"
+        for _ in range(2):
+            with self.assertRaisesRegex(ValueError, "kept in .*'chart.svg' beside it"):
+                with hold("a", output=file) as held:
+                    write(held)
+        (kept,) = self.folder.glob(".a.md.*")  # only that of the latest run
+        self.assertEqual(
+            [(kept / name).read_text() for name in ("a.md", "chart.svg")], ["See the chart", "2"]
+        )
         add("job")
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            with hold("a", output=self.folder / "a.md") as held:
-                write(held)
-            self.assertEqual(work(write, output=self.folder / "{name}.md"), [])
-        self.assertEqual(["'chart.svg'" in line for line in logs.output], [True, True])
+        self.assertEqual(work(write, output=self.folder / "{name}.md"), ["job"])
+        self.assertEqual((status("job").jobs[0].attempts, list(self.folder.glob("*.md"))), (1, []))
+
+    def test_files_of_the_file_system_itself_do_not_count(self):
+        with hold("a", output=self.folder / "a.md") as held:
+            for name in "a.md", "._a.md", ".nfs00a1":
+                held.output.with_name(name).touch()
+        self.assertTrue((self.folder / "a.md").exists())
 
 
 class ReplacementTest(UnprivilegedTestCase):

@@ -212,21 +212,21 @@ class OnlyHolderTest(RecreatedStagingTestCase):
             create_parent_and_write(held)
         self.assert_only_file("A")
 
-    def test_work_can_clear_the_directory_of_the_target(self):
-        with self.assertLogs("leasekit", "WARNING"), hold("a", output=self.file) as held:
+    def test_what_is_written_after_a_clean_is_kept_but_not_published(self):
+        with self.assertRaisesRegex(OSError, "git clean"), hold("a", output=self.file) as held:
             self.clean()
             create_parent_and_write(held)
-        self.assert_only_file("A")
+        (kept,) = self.file.parent.iterdir()
+        self.assertEqual((kept / "a.md").read_text(), "A")
 
     @on_linux
-    def test_work_can_also_restore_the_target_and_leaks_no_descriptor(self):
+    def test_work_that_also_restores_the_target_leaks_no_descriptor(self):
         def count_descriptors():
             paths = map(os.path.realpath, Path("/proc/self/fd").iterdir())
             return sum(str(self.file.parent) in path for path in paths)
 
-        with hold("a", output=self.file) as held:
+        with self.assertRaisesRegex(OSError, "git clean"), hold("a", output=self.file) as held:
             self.clean()
             create_parent_and_write(held)
             self.file.write_text("restored")
-        self.assert_only_file("A")
-        self.assertEqual(count_descriptors(), 0)
+        self.assertEqual((self.file.read_text(), count_descriptors()), ("restored", 0))

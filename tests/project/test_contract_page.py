@@ -70,17 +70,17 @@ class RulesTest(HoldTestCase):
             self.assertEqual(sent, ["ada@example.com"])
 
     @requires_leasekit_sql
-    def test_uncommitted_row_of_a_step_is_lost(self):
-        bank, payments = mock.Mock(charge=mock.Mock(side_effect=["first", "second"])), []
-        names = {"bank": bank, "update_totals": mock.Mock(side_effect=[KeyError, None] * 2)}
+    def test_uncommitted_row_of_a_step_is_refused(self):
+        bank = mock.Mock(charge=mock.Mock(side_effect=["first", "second"]))
+        names = {"bank": bank, "update_totals": mock.Mock(side_effect=[KeyError, None])}
         with closing(sqlite3.connect(":memory:")) as db:
             db.execute("CREATE TABLE payment (receipt)")
             sql.create_tables(db)
-            for handler in handlers("Control your transactions", db=db, sql=sql, **names):
-                self.assertRaises(KeyError, run_job, handler, name=handler.__name__, db=self.db)
-                run_job(handler, name=handler.__name__, db=self.db)
-                payments.append(db.execute("SELECT * FROM payment").fetchall())
-        self.assertEqual(payments, [[], [("second",)]])
+            wrong, right = handlers("Control your transactions", db=db, sql=sql, **names)
+            self.assertRaisesRegex(RuntimeError, "written rows", run_job, wrong)
+            self.assertRaises(KeyError, run_job, right, db=self.db)
+            run_job(right, db=self.db)
+            self.assertEqual(db.execute("SELECT * FROM payment").fetchall(), [("second",)])
 
     def test_caught_error_completes_the_job(self):
         names = {"import_orders": mock.Mock(side_effect=ConnectionError), "logger": mock.Mock()}

@@ -39,7 +39,7 @@ class BulkCommandTest(QueueTestCase):
         add("cancelled", "forgotten", "done", "failed")
         self.give_up("broken")
         with after_first_call(JobStore, "list_given_up", change):
-            self.assertEqual(retry(), ["failed"])
+            self.assertEqual(retry(all=True), ["failed"])
         self.assertEqual(self.jobs("state"), [("cancelled",), ("done",), ("open",)])
 
     def test_retry_for_one_reason_skips_the_jobs_that_no_longer_have_it(self):

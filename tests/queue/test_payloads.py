@@ -7,6 +7,7 @@ import threading
 from collections import UserDict
 from contextlib import closing
 from datetime import datetime
+from decimal import Decimal
 from unittest import mock
 
 from leasekit import (
@@ -27,9 +28,9 @@ from leasekit import (
     result,
     retry,
     status,
+    work,
 )
 from leasekit.backends.urls import locate
-from leasekit.events.logger import warn_once
 from leasekit.jobs.store import JobStore
 from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
@@ -45,13 +46,30 @@ def nested(depth):
 
 
 class PayloadTest(QueueTestCase):
-    def test_payload_without_a_name_logs_one_warning(self):
-        warn_once.cache_clear()
-        with self.assertNoLogs("leasekit", "WARNING"):
-            self.assertEqual((add(), add_many({}), add("a", payload={})), (0, 0, 1))
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            self.assertEqual((add(payload={}), add(payload=0)), (0, 0))
-        self.assertEqual(len(logs.output), 1)
+    def test_payload_without_a_name_is_refused(self):
+        self.assertEqual((add(), add_many({})), (0, 0))
+        for payload in {}, 0:
+            self.assertRaisesRegex(ValueError, "no name", add, payload=payload)
+
+    def test_key_that_json_would_change_is_refused(self):
+        for key in 42, -1.5e-9, True, None:
+            self.assertRaisesRegex(TypeError, "use strings", add, "a", payload=[{"x": {key: 1}}])
+            self.assertRaisesRegex(TypeError, "use strings", add_many, {"a": {key: 1}})
+        self.assertEqual(add("a", payload={"42": {"null": '"1":'}}), 1)
+
+    def test_result_is_refused_only_if_its_keys_collide(self):
+        add("distinct", "colliding")
+        work(lambda held: {1: "a", "1" if held.name == "colliding" else "2": "b"})
+        self.assertEqual(result("distinct"), {"1": "a", "2": "b"})
+        with self.assertRaisesRegex(ResultUnavailable, r"both '1'.*\{1: 'a', '1': 'b'\}"):
+            result("colliding")
+
+    def test_repr_of_a_result_is_kept_but_not_logged(self):
+        add("a")
+        with self.assertLogs("leasekit") as logs:
+            work(lambda held: Decimal("1234.56"))
+        self.assertRaisesRegex(ResultUnavailable, "1234.56", result, "a")
+        self.assertNotIn("1234.56", f"{logs.output} {list(history())}")
 
     @slow
     def test_values_survive_as_payloads_and_as_results(self):

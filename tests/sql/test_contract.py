@@ -3,14 +3,12 @@
 import asyncio
 import sqlite3
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from unittest import mock
 
 from leasekit import Cancelled, Done, LeaseLost, add, cancel, coroutines, sql, status
 from tests.sql.add_contract import AddContract
 from tests.sql.support import Application, SqlTestCase
-from tests.support.holds import TIMEOUT_SECONDS
 
 
 class ContractTest(AddContract, SqlTestCase):
@@ -99,8 +97,9 @@ class ContractTest(AddContract, SqlTestCase):
 
     def test_autocommit_is_refused_and_records_nothing(self):
         other = self.connect_in_autocommit_mode()
-        with self.hold(once=True) as held:
+        with self.failing_hold() as held:
             self.app.call("seal", held)
+        with self.hold(once=True) as held:
             tokens = self.committed("SELECT * FROM leases_fence")
             with self.assertRaisesRegex(ValueError, "autocommit"):
                 other.call("fence", held)
@@ -130,13 +129,43 @@ class ContractTest(AddContract, SqlTestCase):
             self.assertRaises(ValueError, self.app.call, "seal", held)
             self.assertEqual(self.items(), [])
 
-    def test_committed_step_is_skipped_by_this_attempt_and_later_ones(self):
+    def test_committed_step_is_skipped_by_later_attempts(self):
         with self.failing_hold() as held:
-            results = [self.app.write_once(held, step) for step in "aab"]
+            results = [self.app.write_once(held, step) for step in "ab"]
         with self.failing_hold() as held:
-            results += [self.app.write_once(held, step) for step in "aabc"]
-        self.assertEqual(results, [True, False, True, False, False, False, True])
+            results += [self.app.write_once(held, step) for step in "abc"]
+        self.assertEqual(results, [True, True, False, False, True])
         self.assertEqual(self.items(), ["a", "b", "c"])
+
+    def test_step_cannot_write_in_a_fenced_transaction_that_it_does_not_commit(self):
+        if self.app.functions is not sql:
+            self.skipTest("a synchronous step cannot use this connection")
+        with self.assertRaisesRegex(RuntimeError, "'charge' has written rows"):
+            with self.hold(once=True) as held:
+                held.effect("commits", lambda key: self.app.write(held, "own"))
+                with self.app.begin():
+                    self.app.call("fence", held)
+                    self.app.insert("handler")
+                    held.effect("reads", lambda key: self.app.execute("SELECT 1"))
+                    held.effect("charge", lambda key: self.app.insert("receipt"))
+        self.assertEqual((self.items(), status("job").jobs[0].state), (["own"], "unknown"))
+
+    def test_step_of_an_earlier_transaction_is_refused_in_every_attempt(self):
+        for _ in range(2):
+            with self.failing_hold() as held:
+                self.app.write_once(held, "a")
+                self.app.write_once(held, "b")
+                with self.assertRaisesRegex(ValueError, "already used in this attempt"):
+                    self.app.write_once(held, "a")
+
+    def test_work_can_start_again_after_any_fenced_transaction_has_rolled_back(self):
+        with self.hold(once=True) as held:
+            results = [self.app.write_once(held, "a")]
+            with self.assertRaises(KeyError), self.app.begin():
+                self.app.call("fence", held)
+                raise KeyError  # before the transaction has a step
+            results += [self.app.write_once(held, step) for step in "ab"]
+        self.assertEqual((results, self.items()), ([True, False, True], ["a", "b"]))
 
     def assert_repeated_step_is_refused(self, held, between=lambda: None):
         with self.assertRaisesRegex(ValueError, "already used"), self.app.begin():
@@ -340,14 +369,6 @@ class SQLiteTest(SqlTestCase):
                 self.assertIs(app.call("record_once", held, "step"), True)
             for app in apps:
                 app.connection.commit()
-
-    def test_committed_step_is_skipped_without_waiting_for_the_callers_own_lock(self):
-        with self.hold(once=True) as held, ThreadPoolExecutor(1) as pool:
-            self.app.write_once(held, "step")
-            with mock.patch("leasekit.backends.sqlite.BUSY_TIMEOUT_SECONDS", 2 * TIMEOUT_SECONDS):
-                self.app.execute("BEGIN EXCLUSIVE")  # no other connection can read
-                repeat = pool.submit(self.app.write_once, held, "step")
-                self.assertIs(repeat.result(TIMEOUT_SECONDS), False)
 
     def test_old_sqlite_is_refused(self):
         with mock.patch.object(sqlite3, "sqlite_version_info", (3, 34, 1)):

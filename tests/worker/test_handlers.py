@@ -2,8 +2,9 @@
 
 import asyncio
 import signal
+import sqlite3
 import sys
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager
 from functools import partial
 from unittest import mock
 
@@ -63,12 +64,19 @@ class HandlerTest(QueueTestCase):
             def __await__(self):
                 yield
 
-        started = generator(None)
-        next(started)
-        values = False, (n for n in "ab"), started, AwaitableModel(), mock.MagicMock()
-        add(*"01234")
-        self.assertEqual(self.work(lambda held: values[int(held.name)]), [])
+        list(finished := generator(None))
+        with closing(sqlite3.connect(":memory:")) as db:
+            values = False, db.execute("SELECT 1"), finished, AwaitableModel(), mock.MagicMock()
+            add(*"01234")
+            self.assertEqual(self.work(lambda held: values[int(held.name)]), [])
         self.assertEqual(self.jobs("state"), [("done",)] * 5)
+
+    def test_lazy_iterator_gives_the_job_up_at_once(self):
+        next(started := generator(None))
+        values = map(print, "ab"), (n for n in "ab"), started, zip("a", "b", strict=True)
+        add(*"0123")
+        self.assertEqual(self.work(lambda held: values[int(held.name)]), [*"0123"])
+        self.assertEqual(self.jobs("attempts"), [(1,)] * 4)
 
     def test_long_reason_is_marked_as_truncated(self):
         add("a")

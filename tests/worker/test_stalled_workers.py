@@ -121,7 +121,7 @@ class StalledWorkerTest(QueueTestCase):
             runs += 1
             if runs == 1:
                 self.stall_until_given_up("report")
-                retry()
+                retry(all=True)
 
         self.work_on("report", stall_and_retry)
         self.assertEqual(runs, 1)

@@ -47,7 +47,7 @@ class JobFiles:
             return JobResult(values.encode("$LEASE_RESULT", value))
         except ValueError as error:
             return values.unstorable_result(
-                f"{error}{values.REPR_SEPARATOR}{values.describe(content)}"
+                f"{error}{values.REPR_SEPARATOR}{values.describe(content.strip())}"
             )
 
     def close(self) -> None:

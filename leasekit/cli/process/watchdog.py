@@ -11,14 +11,16 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-VARIABLE_PREFIX: Final = "LEASE_WATCHED_"  # followed by a command's mark
+VARIABLE_PREFIX: Final = "WATCHDOG_COMMAND_"  # followed by a command's mark
 SCRIPT: Final = f"""
 trap '' HUP INT QUIT TERM
 while read -r mark ids; do
     name={VARIABLE_PREFIX}$mark
     if [ "$ids" ]; then export "$name=$ids"; else unset "$name"; fi
 done
-case $(export -p) in *{VARIABLE_PREFIX}*) exec "$WATCHDOG_PYTHON" -S -c "$WATCHDOG_CODE"; esac
+case $(export -p) in *{VARIABLE_PREFIX}[0-9a-f]*)
+    exec "$WATCHDOG_PYTHON" -S -c "$WATCHDOG_CODE"
+esac
 """
 CODE: Final = """
 import sys; sys.path[:] = {path!a}

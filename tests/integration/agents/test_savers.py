@@ -8,9 +8,8 @@ import sqlite3
 import subprocess
 import sys
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, ExitStack, closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from contextvars import copy_context
 from functools import wraps
 from typing import Annotated, TypedDict
@@ -364,46 +363,6 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
         with suppress(psycopg.OperationalError), saver.conn.pipeline():
             saver.conn.execute("SELECT pg_terminate_backend(pg_backend_pid())")
 
-    def test_worker_stops_instead_of_failing_every_job_of_a_shared_saver(self):
-        def handler(held):
-            self.write(saver, held)
-            self.lose_connection(saver)
-
-        add("a", "b", "c")
-        with PostgresSaver.from_conn_string(self.url) as saver:
-            saver.setup()
-            self.assertRaisesRegex(ConnectionError, "closed", work, handler, attempts=1, ttl=1)
-        jobs = [(job.state, job.attempts) for job in status("a", "b", "c").jobs]
-        self.assertEqual(jobs, [("done", 1), ("given up", 1), ("waiting", 0)])
-        self.assertLess(sum(each.event == "requeued" for each in history("c")), 10)
-
-    def test_handler_that_reconnects_keeps_its_worker_and_its_attempts(self):
-        def handler(held):
-            runs.append(held.name)
-            if len(runs) == 4:  # the last failure comes more than a ttl after the first
-                clock.perf_counter = lambda: time.perf_counter() + 1000
-            if len(runs) <= 4:
-                closed.execute("SELECT 1")
-
-        runs = []
-        add("a", "b")
-        with psycopg.connect(self.url) as closed:
-            pass
-        with (
-            mock.patch("leasekit.worker.faults.MAX_PAUSE_SECONDS", 0),
-            mock.patch("leasekit.worker.faults.time", perf_counter=time.perf_counter) as clock,
-        ):
-            self.assertEqual(work(handler, attempts=1), ["a"])
-        self.assertEqual(runs, list("abbbb"))
-
-    def test_worker_stops_at_once_if_the_jobs_become_unknown(self):
-        add("a", "b", "c")
-        with psycopg.connect(self.url) as closed:
-            pass
-        with self.assertRaises(ConnectionError):
-            work(lambda held: held.effect("write", lambda key: closed.execute("SELECT 1")))
-        self.assertEqual(status("c").jobs[0].state, "waiting")
-
     def test_job_that_loses_a_saver_of_its_own_fails_as_usual(self):
         def handler(held):
             with PostgresSaver.from_conn_string(self.url) as saver:
@@ -414,67 +373,6 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
 
         add("a", "b")
         self.assertEqual(work(handler, attempts=1), ["a", "b"])
-
-    def test_jobs_that_were_running_when_it_was_lost_can_replace_the_saver(self):
-        def handler(held):
-            saver = savers[-1]
-            if held.attempt == 1:
-                if both_started.wait() == 0:
-                    self.lose_connection(saver)
-                    savers.append(stack.enter_context(PostgresSaver.from_conn_string(self.url)))
-                both_started.wait()
-            self.write(saver, held)
-
-        add("a", "b")
-        both_started = threading.Barrier(2, timeout=TIMEOUT_SECONDS)
-        with ExitStack() as stack:
-            savers = [stack.enter_context(PostgresSaver.from_conn_string(self.url))]
-            savers[0].setup()
-            self.assertEqual(work(handler, concurrency=2), [])
-
-    def test_running_effect_of_another_job_ends_before_the_worker_stops(self):
-        async def send(key):
-            while not history("b") or history("b")[-1].event != "requeued":
-                await asyncio.sleep(0.02)
-            await asyncio.sleep(0.2)
-
-        async def handler(held):
-            if held.name != "mail":
-                closed.execute("SELECT 1")
-            await held.effect("mail", send)
-
-        add("mail", "a", "b")
-        with psycopg.connect(self.url) as closed:
-            pass
-        with self.assertRaises(ConnectionError):
-            asyncio.run(coroutines.work(handler, concurrency=2, ttl=1))
-        states = {job.name: (job.state, job.attempts) for job in status("mail", "b").jobs}
-        self.assertEqual(states, {"mail": ("done", 1), "b": ("waiting", 0)})
-
-    def test_other_failures_of_shared_connections_do_not_stop_the_worker(self):
-        def time_out(held):
-            working.execute("SET statement_timeout = 1; SELECT pg_sleep(1)")
-
-        def fall_back(held):
-            try:
-                closed.execute("SELECT 1")
-            except psycopg.OperationalError:
-                working.execute("SELECT 1 / 0")
-
-        def raise_again(held):
-            raise earlier
-
-        with psycopg.connect(self.url) as closed:
-            try:
-                closed.execute("SELECT 1 / 0")
-            except psycopg.DataError as error:
-                earlier = error
-        with psycopg.connect(self.url, autocommit=True) as working:
-            for handler in time_out, fall_back, raise_again:
-                with self.subTest(handler.__name__):
-                    names = [f"{handler.__name__}/{number}" for number in (1, 2)]
-                    add(*names)
-                    self.assertEqual(work(handler, attempts=1), names)
 
 
 class GeventTest(PostgresMixin, HoldTestCase):

@@ -317,7 +317,7 @@ class ChaosTests:
         self.assertEqual(
             list(check_counted_attempts(self.database.execute, self.folder, ended)), []
         )
-        leasekit.retry()  # the first jobs can be hit by a signal in every attempt
+        leasekit.retry(all=True)  # the first jobs can be hit by a signal in every attempt
         self.drain(uses_effect=uses_effect)  # a late receipt can arrive during the shutdown
 
         self.assertEqual(self.pool.sent, dict.fromkeys(SIGNALS, len(Kind) + self.RANDOM_SIGNALS))

@@ -58,7 +58,9 @@ class PausedWorkersTest(chaos.ChaosTestCase):
             worker.resume()
         self.assert_workers_exit(0, 76, may_give_up=True)  # 76: the lease was taken over
         self.assert_attempts_have_causes()
-        self.assertEqual(self.leases("retry")[0], 0)  # the long jobs can be paused in every attempt
+        self.assertEqual(
+            self.leases("retry", "--all")[0], 0
+        )  # the long jobs can be paused in every attempt
         self.start_worker("work")
         self.assert_workers_exit(0)
         self.assert_all_done()

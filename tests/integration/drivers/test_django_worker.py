@@ -167,32 +167,18 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
         self.configure()
         self.assertEqual((self.work_in_transaction(end), self.items()), ([], [*NAMES]))
 
-    def test_worker_warns_if_its_hook_rolls_back_the_write_of_an_effect(self):
+    def test_effect_that_writes_in_the_hooks_transaction_is_refused(self):
         def end(name):
-            current().effect("ask", lambda key: bool(self.django.execute("(SELECT 1)")))
-            if name != "b":
-                current().effect("charge", lambda key: self.django.insert(f"receipt {name}"))
-            if name != "c":
-                raise ValueError
-
-        self.configure()
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            self.work_in_transaction(end)
-        (message,) = (line for line in logs.output if "may have lost" in line)
-        self.assertRegex(message, "'a'.*'charge'")
-
-    def test_warning_names_each_step_of_a_failed_job_whose_handler_returns(self):
-        def end(name):
+            query = "WITH one AS (SELECT 1) SELECT * FROM item FOR UPDATE"
+            current().effect("ask", lambda key: bool(self.django.execute(query)))
             if name == "a":
-                for step in "charge", "audit":
-                    current().effect(step, self.django.insert)
-            self.catch_error(savepoint=False)
+                current().effect("charge", lambda key: self.django.insert("receipt"))
 
         self.configure()
-        with self.assertLogs("leasekit", "WARNING") as logs, hold("outer", once=True) as outer:
-            outer.effect("drain", lambda key: self.work_in_transaction(end))
-        (message,) = (line for line in logs.output if "may have lost" in line)
-        self.assertRegex(message, "'a'.*'audit'.*'charge'")
+        with hold("outer", once=True) as outer:
+            given_up = outer.effect("drain", lambda key: self.work_in_transaction(end))
+        self.assertEqual((given_up, self.items()), (["a"], ["b", "c"]))
+        self.assertIn("'charge' has written rows", status("a").jobs[0].reason)
 
     def test_hook_commits_after_an_error_in_a_savepoint(self):
         self.configure()

@@ -15,7 +15,7 @@ from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from leasekit import add, coroutines, sql
+from leasekit import JobConflict, add, coroutines, sql
 from leasekit.sql import coroutines as async_sql
 from tests.integration.support.applications import (
     AsyncApplication,
@@ -80,6 +80,24 @@ class AsyncPsycopgTest(EventLoopMixin, PsycopgTest):
         connection = self.loop.run_until_complete(connecting)
         self.close_later(connection.close)
         return AsyncApplication(connection, self.loop)
+
+    def test_conflict_in_one_add_undoes_nothing_of_other_tasks(self):
+        connection = self.app.connection
+
+        async def write():
+            for value in "abcdefgh":
+                await connection.execute("INSERT INTO item VALUES (%s)", [value])
+
+        async def main():
+            calls = async_sql.add(connection, "new", "taken"), async_sql.add(connection, "x", "y")
+            outcomes = await asyncio.gather(*calls, write(), return_exceptions=True)
+            await connection.commit()
+            return outcomes
+
+        add("taken", payload=1, db=self.app_address)
+        conflict, count, _ = self.app.run(main())
+        self.assertEqual((type(conflict), count, self.items()), (JobConflict, 2, [*"abcdefgh"]))
+        self.assertEqual(self.committed("SELECT count(*) FROM leases_queue"), [(3,)])
 
     def test_open_transaction_fails_its_job_and_is_not_committed_by_the_next(self):
         connection = self.app.connection
@@ -152,6 +170,15 @@ class ConnectionOnPsycopg2Test(SessionOnPostgresTest):
 
 
 class AsyncSQLAlchemyMixin(EventLoopMixin):
+    def test_concurrent_adds_take_turns(self):
+        async def main():
+            async with self.app.connection.begin():
+                calls = (async_sql.add(self.app.connection, f"{n}a", f"{n}b") for n in range(3))
+                return await asyncio.gather(*calls)
+
+        add(db=self.app_address)
+        self.assertEqual(self.app.run(main()), [2, 2, 2])
+
     def wrap(self, engine):
         return AsyncSession(engine)
 

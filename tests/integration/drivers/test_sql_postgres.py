@@ -165,8 +165,13 @@ class ScheduleTest(PostgresApplicationMixin, OperationTestCase):
 
     def test_prune_waits_for_a_stale_transaction(self):
         other = self.connect()
+        with self.failing_hold() as earlier:
+            self.app.write_once(earlier, "step")
         with self.losing_hold(once=True) as stale:
-            self.app.write_once(stale, "step")
+            self.app.call("seal", stale)
+            self.app.call("fence", stale)
+            self.app.call("record_once", stale, "other")  # which reads the scope while it can
+            self.app.connection.rollback()
             self.app.call("fence", stale)
             self.expire_leases()
             with self.hold(once=True):

@@ -41,7 +41,13 @@ from tests.integration.support.backend import (
     PostgresQueueTestCase,
 )
 from tests.jobs import test_reference_rules
-from tests.queue import test_bulk_commands, test_job_names, test_order, test_payloads
+from tests.queue import (
+    test_bulk_commands,
+    test_default_database,
+    test_job_names,
+    test_order,
+    test_payloads,
+)
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
 from tests.support.queues import succeed
@@ -69,6 +75,14 @@ class AddTest(PostgresQueueTestCase, test_worker.AddTest):
 
 class BulkCommandTest(PostgresQueueTestCase, test_bulk_commands.BulkCommandTest):
     pass
+
+
+class DefaultDatabaseTest(PostgresQueueTestCase, test_default_database.DefaultDatabaseTest):
+    def other_database(self):
+        return f"{self.url}_other"
+
+    def other_spelling(self):
+        return f"{self.url}&application_name=other"
 
 
 class WorkTest(PostgresQueueTestCase, test_worker.WorkTest):

@@ -62,6 +62,14 @@ class ParsingTest(unittest.TestCase):
     def test_plain_urls_keep_the_libpq_meaning_of_a_plus(self):
         self.assertEqual(parse(to_libpq("postgresql://?user=a+b")), {"user": "a+b"})
 
+    def test_unknown_parameter_is_named_unless_it_can_be_part_of_a_password(self):
+        with self.assertRaisesRegex(ValueError, "'pgbouncer'; remove it"):
+            parse(f"postgresql://me:{SECRET}@h/d?sslmode=require&pgbouncer=true")
+        for url in f"postgresql://h/d?password=a&{SECRET}=b", f"postgresql://me:1/a?{SECRET}=b@h":
+            with self.assertRaises(ValueError) as caught:
+                parse(url)
+            self.assertNotIn(SECRET, str(caught.exception))
+
     def test_malformed_urls_are_refused_without_the_password(self):
         for url in (
             f"postgresql://me:a@{SECRET}@h/d",

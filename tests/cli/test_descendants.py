@@ -1,4 +1,4 @@
-"""When `leases` stops a command, it stops the groups that `timeout` has made, and no others."""
+"""A stop ends all that the command has started, except under `setsid`. So does `kill -9`."""
 
 import os
 import shlex
@@ -8,15 +8,15 @@ import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
-from unittest import mock
 
-from leasekit.cli.process import timeout_groups
-from leasekit.cli.process.process_table import list_processes
+from leasekit.cli.process.descendants import Descendants
+from leasekit.cli.process.process_table import ProcessId
 from tests.support.commands import (
     LEASES,
     LIMIT_AFTER_START,
     TIMEOUT_SECONDS,
     CommandTest,
+    Terminal,
     patched_leases,
 )
 from tests.support.slow import slow
@@ -25,6 +25,7 @@ STEP = "timeout 100 sh step.sh"
 SLEEP = "echo $$ >> begun; exec sleep 100"
 IGNORE_SIGTERM = f"trap '' TERM; {SLEEP}"
 SHORT_GRACE = "child.KILL_GRACE_SECONDS = 0.3; child.MIN_GRACE_SECONDS = 0.3"
+NO_DELAY = "child.MIN_GRACE_SECONDS = child.KILL_GRACE_SECONDS"  # before other groups get SIGTERM
 IN_OWN_GROUP = shlex.join(
     [sys.executable, "-c", "import os, sys; os.setpgrp(); os.execvp(sys.argv[1], sys.argv[1:])"]
 )
@@ -44,20 +45,20 @@ def is_running(pid):
     return False
 
 
-class TimeoutTestCase(CommandTest):
+class StepTestCase(CommandTest):
     def setUp(self):
         if not timeout_makes_a_group():
             self.skipTest("it requires /proc and GNU timeout")
         super().setUp()
         self.addCleanup(self.kill_steps)
 
-    def start_job(self, script, step=SLEEP, argv=("run", "a"), program=LEASES):
+    def start_job(self, script, step=SLEEP, argv=("run", "a"), program=None):
         """Run a script that starts step.sh, and wait until that adds its PID to `begun`."""
         self.kill_steps()
         (self.folder / "step.sh").write_text(step)
         # A step that survives must not keep the test's pipes open.
         command = "sh", "-c", f"exec > /dev/null 2>&1; {script}"
-        process = self.start(*argv, "--", *command, program=program)
+        process = self.start(*argv, "--", *command, program=program or patched_leases(NO_DELAY))
         self.wait_for_text("begun")
         return process
 
@@ -80,11 +81,13 @@ class TimeoutTestCase(CommandTest):
 
 
 @slow
-class StoppedGroupTest(TimeoutTestCase):
+class StoppedGroupTest(StepTestCase):
     def test_limit_stops_nested_steps_even_if_the_command_exits_with_0(self):
         script = f"trap 'exit 0' TERM; timeout 100 sh -c '{STEP}; :' & wait"
         argv = "run", "a", "--limit", "0.2"
-        process = self.start_job(script, argv=argv, program=patched_leases(LIMIT_AFTER_START))
+        process = self.start_job(
+            script, argv=argv, program=patched_leases(NO_DELAY + LIMIT_AFTER_START)
+        )
         self.assertNotIn("SIGKILL", self.assert_ends(process, 124, steps_left=0))
 
     def test_forwarded_signal_stops_the_step(self):
@@ -100,14 +103,41 @@ class StoppedGroupTest(TimeoutTestCase):
             with self.subTest(signum.name):
                 process = self.start_job(script)
                 process.send_signal(signum)
-                self.assertEqual(self.assert_ends(process, status, steps_left=0), "")
+                stderr = self.assert_ends(process, status, steps_left=0)
+                self.assertRegex(stderr, r"\Aleases: stopped .* \d+ \(sleep\).*`setsid`.*\n\Z")
+
+    def test_step_is_found_by_its_parent_or_by_its_environment(self):
+        for script in (
+            f"env -i PATH=\"$PATH\" {IN_OWN_GROUP} sh -c '{STEP}; :'; :",
+            f"({IN_OWN_GROUP} sh step.sh &); sleep 100",
+        ):
+            with self.subTest(script):
+                process = self.start_job(script)
+                process.terminate()
+                self.assert_ends(process, 143, steps_left=0)
+
+    def test_step_is_stopped_if_status_0_after_sigterm_fails_the_run(self):
+        process = self.start_job(f"trap 'exit 0' TERM; {STEP} & wait", argv=("run", "a", "--once"))
+        process.terminate()
+        self.assert_ends(process, 125, steps_left=0)
+
+    def test_ctrl_c_in_a_terminal_stops_what_ignores_it(self):
+        (self.folder / "step.sh").write_text(SLEEP)
+        terminal = Terminal(self)
+        terminal.type(shlex.join([*LEASES, "run", "a", "sh", "-c", "sh step.sh & wait"]) + "\n")
+        self.wait_for_text("begun")
+        terminal.type("\x03")
+        terminal.expect(r"\^C\s*ready> ")
+        self.assertEqual(self.running_steps(), [])
 
     def test_attempts_of_a_job_do_not_overlap(self):
         self.run_in_process("add", "a")
         check = "grep -qsv ') Z' /proc/$pid/stat && touch overlapped"
         step = f"for pid in $(cat begun); do {check}; done; {SLEEP}"
         argv = "work", "--limit", "0.5", "--attempts", "2"
-        process = self.start_job(f"{STEP}; :", step, argv, patched_leases(LIMIT_AFTER_START))
+        process = self.start_job(
+            f"{STEP}; :", step, argv, patched_leases(NO_DELAY + LIMIT_AFTER_START)
+        )
         self.assert_ends(process, 123, steps_left=0)
         self.assertFalse((self.folder / "overlapped").exists())
 
@@ -121,8 +151,8 @@ class StoppedGroupTest(TimeoutTestCase):
     def test_step_that_survives_sigkill_is_not_awaited_for_a_second_grace_period(self):
         ignore_sigkill = """
 import os
-killpg = os.killpg
-os.killpg = lambda group, signum: signum == 9 or killpg(group, signum)
+kill = os.kill
+os.kill = lambda pid, signum: signum == 9 or kill(pid, signum)
 child.Child._end_of_grace = lambda self: 0"""
         grace = "child.KILL_GRACE_SECONDS = 3600; child.MIN_GRACE_SECONDS = 0.1"
         program = patched_leases(grace + ignore_sigkill)
@@ -170,30 +200,41 @@ child.Child._end_of_grace = lambda self: 0"""
         self.assertEqual(self.run_in_process("run", "inner", "true")[0], 0)
 
     def test_command_can_stop_its_step_first(self):
-        """The step gets no signal before the command's own, and none that ends its cleanup."""
-        cleanup = "sleep 0.2; echo > cleaning; sleep 0.5 && echo drained >> events; exit"
-        step = f"clean_up() {{ trap : TERM; echo term >> events; {cleanup}; }}; trap clean_up TERM"
-        stop = "sleep 0.2; echo stop >> events; kill $step; until [ -e cleaning ]; do :; done"
-        script = f"{STEP} & step=$!; trap '{stop}; exit 3' TERM; echo > ready; wait"
-        process = self.start_job(script, f"{step}; echo $$ >> begun; sleep 100 & wait")
+        """It gets no second SIGTERM while it cleans up, although the command has not waited."""
+        cleanup = "trap - TERM; sleep 0.5; echo > drained; exit"
+        step = f"trap '{cleanup}' TERM; echo $$ >> begun; while :; do sleep 0.02; done"
+        script = f"{IN_OWN_GROUP} sh step.sh & trap 'kill $!; exit 3' TERM; echo > ready; wait"
+        process = self.start_job(script, step, program=LEASES)
         self.wait_for_text("ready")
         process.terminate()
-        self.assert_ends(process, 3, steps_left=0)
-        self.assertRegex(self.wait_for_text("events"), r"\Astop\n(term\n)+drained\n\Z")
+        self.assertEqual(self.assert_ends(process, 3, steps_left=0), "")
+        self.assertTrue((self.folder / "drained").exists())
 
 
 @slow
-class SparedGroupTest(TimeoutTestCase):
-    def test_detached_groups_and_their_steps_survive(self):
-        for command in (
-            f"{IN_OWN_GROUP} sh step.sh",
-            f"{IN_OWN_GROUP} sh -c '{STEP}; :'",
-            f"{IN_OWN_GROUP.replace('setpgrp', 'setsid')} {STEP}",
-        ):
-            with self.subTest(command):
-                process = self.start_job(f"{command}; :")
-                process.terminate()
-                self.assert_ends(process, 143, steps_left=1)
+class SparedGroupTest(StepTestCase):
+    def test_process_under_setsid_survives(self):
+        process = self.start_job(f"{IN_OWN_GROUP.replace('setpgrp', 'setsid')} {STEP}; :")
+        process.terminate()
+        self.assert_ends(process, 143, steps_left=1)
+
+    def test_limit_of_one_job_spares_the_step_of_another(self):
+        self.run_in_process("add", "a", "b")
+        script = f'[ "$LEASE_NAME" = a ] && exec sleep 100; ({STEP} &)'
+        argv = "work", "-j", "2", "--limit", "0.5", "--attempts", "1"
+        process = self.start_job(
+            script, argv=argv, program=patched_leases(NO_DELAY + LIMIT_AFTER_START)
+        )
+        self.assert_ends(process, 123, steps_left=1)
+
+    def test_later_process_with_the_same_pid_is_not_a_descendant(self):
+        with subprocess.Popen(["sleep", "100"]) as process:
+            descendants = Descendants(process.pid, "mark")
+            found = [each.pid for each in descendants.find()]
+            descendants._known = {ProcessId(process.pid, start_time="0")}
+            found_later = descendants.find()
+            process.kill()
+        self.assertEqual((found, found_later), ([process.pid], {}))
 
     def test_step_survives_status_0_after_sigterm(self):
         process = self.start_job(f"trap 'exit 0' TERM; {STEP} & wait")
@@ -207,55 +248,32 @@ class SparedGroupTest(TimeoutTestCase):
 
 
 @slow
-class LeaderTest(TimeoutTestCase):
-    def setUp(self):
-        super().setUp()
-        self.leader = subprocess.Popen(["timeout", "100", "sh", "-c", SLEEP], cwd=self.folder)
-        self.addCleanup(self.leader.wait)
-        self.addCleanup(self.kill_group)
-        self.wait_for_text("begun")
-        self.groups = timeout_groups.TimeoutGroups()
+class DeathTest(StepTestCase):
+    def test_sigkill_of_leases_and_its_group_stops_the_command(self):
+        self.run_in_process("add", "job")
+        for argv in ("run", "a"), ("edit", "plan.md"), ("work",):
+            with self.subTest(argv):
+                process = self.start_job("sh step.sh; :", argv=argv)
+                os.killpg(process.pid, signal.SIGKILL)
+                self.assertIn("has died", self.assert_ends(process, -9, steps_left=0))
 
-    def kill_group(self):
-        with suppress(ProcessLookupError):
-            os.killpg(self.leader.pid, signal.SIGKILL)
+    def test_it_also_stops_other_groups_but_not_those_of_a_finished_job(self):
+        self.run_in_process("add", "finished", "running")
+        script = f'({STEP} &); [ "$LEASE_NAME" = finished ] || sleep 100; sleep 0.2'
+        process = self.start_job(script, argv=("work",))
+        self.wait_until(lambda: len(self.running_steps()) == 2, "both steps have begun")
+        first, _ = self.running_steps()
+        process.kill()
+        self.assert_ends(process, -9, steps_left=1)
+        self.assertEqual(self.running_steps(), [first])
 
-    def find(self, **changes):
-        """Find the leader, and none of another test that runs in this process group."""
-        processes = {
-            process._replace(**changes): info
-            for process, info in list_processes().items()
-            if process.pid in (os.getpid(), self.leader.pid)
-        }
-        with mock.patch.object(timeout_groups, "_scanners", [lambda: processes]):
-            self.groups.find(os.getpgrp())
-
-    def test_later_process_with_the_same_pid_is_not_signalled(self):
-        with mock.patch("os.kill") as kill:
-            self.find(start_time="0")
-            self.groups.terminate()
-            kill.assert_not_called()
-            self.find()
-            self.groups.terminate()
-            kill.assert_called_once_with(self.leader.pid, signal.SIGTERM)
-
-    def test_suspended_group_is_resumed_to_handle_sigterm(self):
-        self.find()
-        os.killpg(self.leader.pid, signal.SIGSTOP)
-        os.waitid(os.P_PID, self.leader.pid, os.WSTOPPED)
-        self.groups.terminate()
-        self.wait_until(lambda: not self.running_steps(), "the step has ended")
-
-    def test_group_is_left_alone_once_its_leader_is_a_zombie(self):
-        self.find()
-        self.leader.kill()
-        os.waitid(os.P_PID, self.leader.pid, os.WEXITED | os.WNOWAIT)
-        self.groups.terminate()
-        self.groups.kill()
-        self.assertEqual((self.groups.is_running(), len(self.running_steps())), (False, 1))
-
-    def test_group_of_another_user_is_not_awaited(self):
-        self.find()
-        with mock.patch("os.kill", side_effect=PermissionError):
-            self.groups.terminate()
-        self.assertFalse(self.groups.is_running())
+    def test_watchdog_that_was_killed_is_replaced(self):
+        self.run_in_process("add", "first", "second")
+        siblings = "$(cat /proc/$PPID/task/$PPID/children)"
+        kill = f"for pid in {siblings}; do [ $pid = $$ ] || kill -9 $pid; done; sleep 0.1"
+        if not os.path.exists(f"/proc/self/task/{os.getpid()}/children"):
+            self.skipTest("the kernel does not list children")
+        script = f'if [ "$LEASE_NAME" = first ]; then {kill}; else sh step.sh; fi'
+        process = self.start_job(script, argv=("work",))
+        process.kill()
+        self.assert_ends(process, -9, steps_left=0)

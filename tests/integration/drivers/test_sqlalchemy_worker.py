@@ -1,0 +1,161 @@
+"""A worker rolls back what a failed attempt has left open in SQLAlchemy, and nothing else.
+
+python3 -m unittest tests.integration.drivers.test_sqlalchemy_worker
+"""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+
+import sqlalchemy
+from sqlalchemy import orm, text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+
+from leasekit import add, coroutines, sql
+from leasekit.worker import sqlalchemy_transactions
+from tests.integration.support.applications import PostgresApplicationMixin
+from tests.sql.support import SqlTestCase
+
+READ = text("SELECT count(*) FROM item")
+
+
+class Base(orm.DeclarativeBase):
+    pass
+
+
+class Item(Base):
+    __tablename__ = "item"
+    value: orm.Mapped[str] = orm.mapped_column(primary_key=True)
+
+
+def insert(target, value):
+    return target.execute(sqlalchemy.insert(Item).values(value=value))
+
+
+class SQLiteTest(SqlTestCase):
+    def arguments(self, *, is_async=False):
+        return {"url": f"sqlite{'+aiosqlite' if is_async else ''}:///{self.app_file}"}
+
+    def setUp(self):
+        super().setUp()
+        self.engine = sqlalchemy.create_engine(**self.arguments())
+        self.addCleanup(self.engine.dispose)
+        self.session = orm.Session(self.engine)
+        self.addCleanup(self.session.close)
+
+    def run_jobs(self, target, write, *names):
+        """Run jobs that write their names, and then fail, commit or leave a transaction open."""
+
+        def handler(held):
+            if not held.name.startswith("reads"):
+                write(held.name)
+            if held.name.startswith("fails"):
+                raise ValueError
+            if held.name.startswith("commits"):
+                target.commit()
+            target.execute(READ)
+
+        add(*names)
+        self.work(handler, attempts=1)
+
+    def test_next_job_does_not_commit_the_rows_of_a_failed_one(self):
+        with self.engine.connect() as connection:
+            for kind, target, write in (
+                ("add", self.session, lambda name: self.session.add(Item(value=name))),
+                ("execute", self.session, lambda name: insert(self.session, name)),
+                ("core", connection, lambda name: insert(connection, name)),
+            ):
+                names = "fails first", "reads", "fails after a read", "commits"
+                self.run_jobs(target, write, *(f"{name} {kind}" for name in names))
+                target.rollback()
+        self.assertEqual(self.items(), ["commits add", "commits core", "commits execute"])
+
+    def test_transaction_that_began_before_any_worker_is_rolled_back_unless_it_has_writes(self):
+        for number, begin in enumerate(
+            [lambda: self.session.execute(READ), lambda: insert(self.session, "caller")]
+        ):
+            begin()
+            sqlalchemy_transactions._transactions.clear()
+            self.run_jobs(self.session, lambda name: insert(self.session, name), f"fails {number}")
+            self.session.commit()
+        self.assertEqual(self.items(), ["caller", "fails 1"])
+
+    def test_rows_of_a_job_that_is_done_are_not_rolled_back(self):
+        def handler(held):
+            if held.name == "leaves add":
+                self.session.add(Item(value=held.name))
+            elif held.name == "leaves execute":
+                insert(self.session, held.name)
+            else:
+                self.session.execute(READ)
+                raise ValueError
+
+        for kind in "add", "execute":
+            add(f"leaves {kind}", f"fails {kind}")
+            self.work(handler, attempts=1)
+            self.session.commit()
+        self.assertEqual(self.items(), ["leaves add", "leaves execute"])
+
+    def test_outer_transaction_of_a_test_stays_open(self):
+        with self.engine.connect() as connection, connection.begin() as outer:
+            session = orm.Session(connection)
+            self.run_jobs(session, lambda name: session.execute(READ), "fails")
+            self.assertTrue(outer.is_active)
+
+    def test_transaction_that_another_thread_has_used_is_left_alone(self):
+        def handler(held):
+            self.session.execute(READ)
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(copy_context().run, self.session.add, Item(value="other")).result()
+            raise ValueError
+
+        add("a")
+        self.work(handler, attempts=1)
+        self.session.commit()
+        self.assertEqual(self.items(), ["other"])
+
+    def test_asynchronous_worker_rolls_back_too(self):
+        async def main():
+            async def write(name):
+                await insert(session, name)
+
+            async def handler(held):
+                await asyncio.create_task(write(held.name))
+                if held.name == "fails":
+                    raise ValueError
+                await session.commit()
+
+            engine = create_async_engine(**self.arguments(is_async=True))
+            async with AsyncSession(engine) as session:
+                await coroutines.work(handler, attempts=1, concurrency=1)
+            await engine.dispose()
+
+        add("fails", "commits")
+        asyncio.run(main())
+        self.assertEqual(self.items(), ["commits"])
+
+    def test_failed_task_does_not_undo_a_concurrent_job(self):
+        async def main():
+            async def handler(held):
+                self.session.add(Item(value=held.name))
+                await asyncio.sleep(0.05 if held.name == "fails" else 0.3)
+                if held.name == "fails":
+                    raise ValueError
+                self.session.commit()
+
+            await coroutines.work(handler, attempts=1, concurrency=2)
+
+        add("fails", "commits")
+        asyncio.run(main())
+        self.assertIn("commits", self.items())
+
+    def test_object_that_a_step_adds_to_a_fenced_session_counts_as_a_write(self):
+        with self.assertRaisesRegex(RuntimeError, "written rows"), self.hold(once=True) as held:
+            with self.session.begin():
+                sql.fence(self.session, held)
+                held.effect("charge", lambda key: self.session.add(Item(value="receipt")))
+
+
+class PostgresTest(PostgresApplicationMixin, SQLiteTest):
+    def arguments(self, *, is_async=False):
+        return {"url": "postgresql+psycopg://", "connect_args": {"options": self.options}}

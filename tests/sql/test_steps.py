@@ -1,0 +1,66 @@
+"""`fence` and `record_once` beside the steps of effects, and in an attempt that was stopped."""
+
+import asyncio
+from contextlib import suppress
+from unittest import mock
+
+from leasekit import LeaseLost, add, coroutines, sql
+from leasekit.worker.loop import Worker
+from tests.sql.support import SqlTestCase
+
+
+class StepTest(SqlTestCase):
+    def test_repeatable_effect_can_use_its_step_again_after_a_failure(self):
+        def store(key):
+            results.append(self.app.write_once(held, "row"))
+            return 1 / (len(results) - 1)
+
+        results = []
+        with self.hold(once=True) as held:
+            with suppress(ZeroDivisionError):
+                held.effect("store", store, repeat=True)
+            held.effect("store", store, repeat=True)
+        self.assertEqual(results, [True, False])
+
+    def test_step_that_is_used_twice_gives_its_job_up_at_once(self):
+        add("job")
+        self.work(lambda held: [self.app.write_once(held, "row") for _ in "ab"])
+        self.assertEqual(self.jobs("state, attempts"), [("given up", 1)])
+
+    def test_asynchronous_step_is_not_blamed_for_the_write_of_another_task(self):
+        async def read(key):
+            await asyncio.sleep(0.05)
+
+        async def write(key=None):
+            await asyncio.sleep(0.02)
+            self.app.insert("row")
+
+        async def main():
+            async with coroutines.hold("job", once=True) as held:
+                with self.app.begin():
+                    sql.fence(self.app.connection, held)
+                    await asyncio.gather(held.effect("read", read), write())
+                    with self.assertRaisesRegex(RuntimeError, "written rows"):
+                        await held.effect("write", write, repeat=True)
+
+        asyncio.run(main())
+
+    def test_attempt_that_its_worker_has_stopped_can_fence_only_inside_a_step(self):
+        def handler(held):
+            def step(key):
+                workers[0].interrupt()
+                self.app.write(held, "step")
+
+            held.effect("step", step)
+            with suppress(LeaseLost):
+                self.app.write(held, "handler")
+
+        def run(worker, executor, run=Worker.run):
+            workers.append(worker)
+            return run(worker, executor)
+
+        workers = []
+        add("job")
+        with mock.patch.object(Worker, "run", run):
+            self.work(handler)
+        self.assertEqual(self.items(), ["step"])
