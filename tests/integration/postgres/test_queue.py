@@ -9,7 +9,7 @@ import errno
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import pairwise
 from typing import Any, Final
@@ -30,6 +30,7 @@ from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.rows import job_queries
 from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
+from leasekit.postgres import fresh
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
 from leases import OutcomeUnknown
@@ -78,8 +79,14 @@ class BulkCommandTest(PostgresQueueTestCase, test_bulk_commands.BulkCommandTest)
 
 
 class DefaultDatabaseTest(PostgresQueueTestCase, test_default_database.DefaultDatabaseTest):
+    def setUp(self):
+        super().setUp()
+        stack = ExitStack()
+        self.addCleanup(stack.close)
+        self.other_schema, _ = stack.enter_context(fresh())
+
     def other_database(self):
-        return f"{self.url}_other"
+        return self.url.replace(self.schema, self.other_schema)
 
     def other_spelling(self):
         return f"{self.url}&application_name=other"
