@@ -216,6 +216,23 @@ class BeginEndTest(EditCommandTestCase):
             clock.sleep.assert_called_once_with(POLL_SECONDS)
             self.assertEqual(self.file.read_text(), f"zero\n{OLD}four\n")
 
+    def test_another_edit_can_prune_while_one_tries_the_exchange(self) -> None:
+        def prune_then_exchange(first: str, second: str, exchange=swap.exchange) -> bool:
+            copies.prune_unpublished(str(self.file))
+            return exchange(first, second)
+
+        with mock.patch.object(swap, "exchange", prune_then_exchange):
+            self.edit("--begin", "other.md")
+            self.edit("--", "true")
+
+    def test_without_an_exchange_or_a_database_nothing_begins_or_ends(self) -> None:
+        self.copy.write_text(f"{OLD}ours\n")
+        with mock.patch.object(swap, "exchange", return_value=False):
+            for arguments in ("--begin", "other.md"), ("--end", "mine.md"):
+                status, _, stderr = self.run_in_process("edit", "plan.md", *arguments)
+                self.assertEqual((status, "--db" in stderr), (125, True))
+        self.assertEqual((self.file.read_text(), self.copy.exists()), (OLD, True))
+
     def test_failed_merge_changes_neither_version(self) -> None:
         tools = self.folder / "tools"
         tools.mkdir()

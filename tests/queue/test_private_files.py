@@ -4,7 +4,9 @@ import os
 import stat
 import unittest
 from pathlib import Path
+from unittest import mock
 
+import leases
 from leasekit import add, add_many, connect, forget, work
 from tests.support.commands import CommandTest
 from tests.support.slow import slow
@@ -25,6 +27,13 @@ class PrivateFilesTest(CommandTest):
         self.leases("work", "--log-dir", "logs", "true")
         self.leases("backup", "copy.db")
         self.assertEqual(read_modes("jobs.db", "copy.db", "logs/a.1.err"), [0o664, 0o660, 0o660])
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX")
+    def test_new_database_is_private_where_only_root_can_call_mknod(self):
+        self.addCleanup(os.umask, os.umask(0o022))
+        with mock.patch("sys.platform", "darwin"):
+            leases._create_private_file(str(self.db))
+        self.assertEqual(stat.S_IMODE(self.db.stat().st_mode), 0o640)
 
     def test_forgotten_payload_is_in_neither_the_file_nor_its_wal(self):
         def count():
