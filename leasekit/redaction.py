@@ -11,7 +11,7 @@ In a message, `***` replaces these:
 - The secret part of a well-known service's URL, such as a Slack webhook, and the argument of an
   option such as `--password` or `-u USER:`, or of a well-known command's short option.
 - The value, if it has at least 12 characters, of each environment variable whose name ends in
-  `password`, `secret`, `token` or `api_key`.
+  one of SECRET_VARIABLES.
 - The credentials of a request that has failed in a recording client, if they have at least 16
   characters: its cookies, the password in its URL, and its headers and parameters with such names.
 """
@@ -108,7 +108,18 @@ _SECRETS: Final = (
 _QUERY_PARAMETER: Final = rf"(?<=[?&])([\w%]+)={_UNQUOTED}"
 _SIGN: Final = re.compile("://|=|auth|bearer|key|passw|secret|token")  # each match has one
 
-# ---- A secret that only its position reveals
+
+def redact_named_secrets(text: str) -> str:
+    """Do only this part of `redact_message`, for text that a retry must replay."""
+    text = redact_known_secrets(text)
+    if not _SIGN.search(text.lower()):
+        return text  # the usual case, for which the rest would slow down short jobs
+    for pattern in _SECRETS:
+        text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)
+    return re.sub(_QUERY_PARAMETER, _redact_libpq_parameter, text)
+
+
+# ---- A secret that only its position or the environment reveals
 
 # An HTTP client can print a path without its host.
 _SECRET_PATHS: Final = (
@@ -123,39 +134,45 @@ _SECRET_PATHS: Final = (
 )
 _NEXT: Final = r"""(?:["'],\s*["']|[ \t]+["']?)"""  # between the words of a list or a command line
 _ARGUMENT: Final = r"""(?:(?<=')[^'\n]+(?=')|(?<=")[^"\n]+(?=")|[^\s"']+)"""
-_LATER_OPTION: Final = r"""\b[^\n|;]{0,500}?(?<=[\s"'])"""  # of the same command
+_LATER_OPTION: Final = r"""\b[^\n|;&]{0,500}?(?<=[\s"'])"""  # of the same command
+_USER_OPTION: Final = (
+    rf"(?<![\w-])(?:(?:-[fsSLkv]*u|-U|--user|--proxy-user|--auth)(?:{_NEXT}|=)|-u)"
+)
 _POSITIONS: Final = (
     rf"({'|'.join(_SECRET_PATHS)})[\w-]{{6,}}",
-    rf"(--[\w-]{{0,40}}(?:{_SECRET_NAME}|-pass)(?:{_NEXT}|=))(?!-|(?:is|and|or|must|to)\b){_ARGUMENT}",
-    rf"""((?<![\w-])(?:-[uUa]|--user|--proxy-user|--auth)(?:{_NEXT}|=)[\w.@+\\-]+[:%])"""
-    r"""(?!//|\d{1,5}\b)[^\s"']+""",
+    rf"(--(?!no-|skip-|ask-)[\w-]{{0,40}}(?:{_SECRET_NAME}|-pass|passphrase|bearer)(?:{_NEXT}|=))"
+    rf"(?!-|(?:is|and|or|must|to)\b){_ARGUMENT}",
+    # -u USER:SECRET, but not -u 1000:1000, -u www:www or -u https://host
+    rf"""({_USER_OPTION}(\w[\w.@+\\-]*)[:%])(?!//|(?:\d{{1,5}}|\2)[\s"'])[^\s"']+""",
+    rf"""({_USER_OPTION}){_CREDENTIAL}(?=:[\s"'])""",  # -u SECRET:
     rf"(\b(?:mysql|mariadb|7z)[\w-]*{_LATER_OPTION}-p)(?!\s){_ARGUMENT}",
     rf"(\b(?:sshpass|mongo[a-z]*|(?:docker|podman|helm|az){_NEXT}(?:registry{_NEXT})?login)"
-    rf"{_LATER_OPTION}-p{_NEXT}?){_ARGUMENT}",
+    rf"{_LATER_OPTION}-p(?!{_NEXT}\d+:\d){_NEXT}?){_ARGUMENT}",
     rf"(\b(?:redis|valkey)-cli{_LATER_OPTION}-a{_NEXT}){_ARGUMENT}",
-    rf"(\b(?:zip|unzip|sqlcmd|mosquitto_[ps]ub){_LATER_OPTION}-P{_NEXT}){_ARGUMENT}",
+    rf"((?<![\w.])(?:zip|unzip|sqlcmd|mosquitto_[ps]ub){_LATER_OPTION}-P{_NEXT}){_ARGUMENT}",
     rf"(\bldap[a-z]+{_LATER_OPTION}-w{_NEXT}){_ARGUMENT}",
     rf"(-pass(?:in|out)?{_NEXT}pass:){_ARGUMENT}",  # OpenSSL
+    r"""((?:_PASS|_PWD|PASSPHRASE|SSHPASS)=)[^\s"']+""",
+    r"""(\b(?:[Cc]ookie: [\w-]+=|X-Auth-Key: ))[^"'\n]+""",
     r"""(;\s?(?:AccountKey|P[Ww][Dd])=)[^;\s"']+""",  # connection strings
 )
-_POSITION_SIGN: Final = re.compile(r"""[/;]|[\s"']-""")
-SECRET_VARIABLES: Final = "password", "secret", "token", "api_key"  # the ends of their names
+_POSITION_SIGN: Final = re.compile(r"""[/;=]|[\s"']-|Key: """)
+# The ends of their names
+SECRET_VARIABLES: Final = (
+    *("password", "passwd", "passphrase", "_pass", "_pwd", "secret", "token"),
+    *("api_key", "apikey", "access_key", "secret_key", "private_key", "encryption_key"),
+)
 MIN_VARIABLE_LENGTH: Final = 12  # a shorter value could be an ordinary word
 
 
 def redact_message(text: str) -> str:
     """Replace the passwords, keys and tokens in a message with `***`, and keep the rest."""
-    text = redact_known_secrets(text)
     if len(text) >= MIN_VARIABLE_LENGTH:
         text = _replace(text, _list_environment_secrets())
-    # Most messages have no sign, and the patterns would slow down short jobs.
+    text = redact_named_secrets(text)
     if _POSITION_SIGN.search(text):
         for pattern in _POSITIONS:
             text = re.sub(pattern, r"\1***", text)
-    if _SIGN.search(text.lower()):
-        for pattern in _SECRETS:
-            text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)
-        text = re.sub(_QUERY_PARAMETER, _redact_libpq_parameter, text)
     return text
 
 

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from leasekit.redaction import redact_message
+from leasekit.redaction import redact_message, redact_named_secrets
 
 JOINERS: Final = "\u200c\u200d"  # needed to spell Persian and Hindi, and harmless on a terminal
 MAX_REASON_LENGTH: Final = 4000  # characters
 MAX_LISTED: Final = 5  # items in a message
 
 
-def storable_text(message: str, max_length: int = MAX_REASON_LENGTH) -> str:
+def storable_text(
+    message: str, max_length: int = MAX_REASON_LENGTH, *, is_replayed: bool = False
+) -> str:
     """Return a message without secrets, of bounded length, and valid in any database."""
-    text = redact_message(message[: 2 * MAX_REASON_LENGTH])  # first, or the cut could split a URL
+    redact = redact_named_secrets if is_replayed else redact_message
+    text = redact(message[: 2 * MAX_REASON_LENGTH])  # first, or the cut could split a URL
     if len(text) > max_length:
         text = f"{text[:max_length]}... (truncated)"
     return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()

@@ -24,16 +24,17 @@ from leases import LeaseLost
 NO_WAIT_ERRORS: Final = KeyboardInterrupt, GeneratorExit
 
 WorkKind = Literal["job", "once", "recurring"]
+WriteCounts = dict[Any, tuple[Any, int]]  # by transaction: its rows, and its unflushed changes
 _Result = TypeVar("_Result")
 
 
 class WriteCounter(Protocol):
     """The fenced transactions that a call's function can write in."""
 
-    async def count_writes(self, call: ActiveCall) -> dict[object, int]:
-        """Return a number for each that is open."""
+    async def count_writes(self, call: ActiveCall) -> WriteCounts:
+        """Count the writes of each that is open."""
 
-    async def has_new_writes(self, call: ActiveCall, earlier: dict[object, int]) -> bool:
+    async def has_new_writes(self, call: ActiveCall, earlier: WriteCounts) -> bool:
         """Return whether one is still open, and has been written to since `count_writes`."""
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
+from contextlib import suppress
 from typing import Any, Final
 
 from leasekit.jobs.outcomes import JobResult
@@ -103,9 +104,10 @@ def _to_exact_float(text: str) -> float:
 
     number = float(text)
     # Other programs print a double with up to 17 digits, even if fewer identify it.
-    if Decimal(text) not in map(Decimal, (repr(number), f"{number:.16g}", f"{number:.17g}")):
-        raise _Altered(f"has a number that would become {number!r}; put it in a string")
-    return number
+    with suppress(ArithmeticError):  # the exponent is too large even for Decimal
+        if Decimal(text) in map(Decimal, (repr(number), f"{number:.16g}", f"{number:.17g}")):
+            return number
+    raise _Altered(f"has a number that would become {number!r}; put it in a string")
 
 
 def decode(what: str, text: str | bytes | None, **options: Any) -> Any:

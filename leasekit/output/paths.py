@@ -70,3 +70,15 @@ def check_directory(directory: str) -> None:
     """Raise FileNotFoundError unless `directory` exists."""
     if not os.path.isdir(directory):
         raise FileNotFoundError(errno.ENOENT, "no such directory", directory)
+
+
+def describe_wal(*paths: str | os.PathLike[str]) -> str:
+    """Return an error's text if one of the files is a SQLite database with commits in its WAL."""
+    for path in paths:
+        with suppress(FileNotFoundError):
+            if os.path.getsize(wal := f"{path}-wal"):
+                return (
+                    f"SQLite keeps a part of the database in {wal!r}; close all its connections, "
+                    "or run PRAGMA wal_checkpoint(TRUNCATE)"
+                )
+    return ""

@@ -5,14 +5,17 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from leasekit.concurrency.context import current_task
 from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.gate.calls import ActiveCall
-from leasekit.gate.write_gate import WriteGate
-from leasekit.sql.adapters.base import Adapter, TransactionWatch
+from leasekit.gate.write_gate import WriteCounts, WriteGate
+from leasekit.sql.adapters.base import Adapter, TransactionWatch, sqlstate_of
+from leasekit.sql.statements import COUNT_WRITES
 from leases import raise_if_interrupt, suppress_errors
+
+HAD_FAILED: Final = "25P02"  # the SQLSTATE of any statement after an error in its transaction
 
 
 class _Watched(NamedTuple):
@@ -51,21 +54,28 @@ class OpenTransactions:
         watched = self._by_connection.copy().items()
         return [identity for identity, each in watched if _is_true(each.watch.may_be_open)]
 
-    async def count_writes(self, call: ActiveCall) -> dict[object, int]:
+    async def count_writes(self, call: ActiveCall) -> WriteCounts:
         """Implement `WriteCounter`."""
-        counts: dict[object, int] = {}
-        for watched in self._list_reserved(call):
-            with suppress_errors(Exception):  # the transaction has failed, and commits nothing
-                counts[watched.watch] = await watched.adapter.count_writes()
+        counts: WriteCounts = {}
+        for adapter, watch, *_ in self._list_reserved(call):
+            try:
+                ((rows,),) = await adapter.execute(COUNT_WRITES[adapter.engine], {})
+                counts[watch] = rows, adapter.count_unflushed()
+            except Exception as error:
+                raise_if_interrupt(error)
+                if sqlstate_of(error) not in (None, HAD_FAILED):  # this query has made it fail
+                    raise
         return counts
 
-    async def has_new_writes(self, call: ActiveCall, earlier: dict[object, int]) -> bool:
+    async def has_new_writes(self, call: ActiveCall, earlier: WriteCounts) -> bool:
         """Implement `WriteCounter`. A transaction that the call has begun counts from 0."""
-        counts = await self.count_writes(call)
-        return any(
-            counts.get(each.watch, 0) > earlier.get(each.watch, 0) and _is_true(each.watch.is_same)
-            for each in self._list_reserved(call)
-        )
+        for watch, (rows, unflushed) in (await self.count_writes(call)).items():
+            earlier_rows, earlier_unflushed = earlier.get(watch, (0, 0))
+            # A mere query can flush the caller's own changes.
+            has_risen = (unflushed, rows) > (earlier_unflushed, earlier_rows)
+            if has_risen and _is_true(watch.is_same):
+                return True
+        return False
 
     def _list_reserved(self, call: ActiveCall) -> list[_Watched]:
         """Return the open transactions in which only the call's function should be writing."""

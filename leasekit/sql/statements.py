@@ -103,6 +103,16 @@ RETURNING token, current_database() || '/' || tableoid, txid_current(),
 """,
 }
 SET_TOKEN: Final = "UPDATE leases_fence SET token = {token} WHERE name = {name}"
+# Each returns a number that rises with every row that the open transaction writes. PostgreSQL's
+# view of these functions is slower, and a hosting service can withhold it.
+COUNT_WRITES: Final[Mapping[str, str]] = {
+    "sqlite": "SELECT total_changes()",
+    "postgresql": """
+SELECT sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)
+    + pg_stat_get_xact_tuples_deleted(oid))
+FROM pg_catalog.pg_class WHERE relkind = 'r' AND relpersistence <> 't'
+""",
+}
 
 # For `leasekit.sql.waiting`.
 BEGIN_LOCK: Final = "SAVEPOINT leases_lock"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 from leasekit.effects.stored_format import Digests, Refusal
 from leasekit.errors import GiveUp, NotPerformed, Retry
@@ -20,7 +21,7 @@ def describe(error: Exception, arguments: Digests) -> Refusal:
         attributes = {k: _to_stored(v) for k, v in vars(error).items() if _is_storable(v)}
         attributes.pop(ORIGIN_ATTRIBUTE, None)
         state = [list(map(_to_stored, error.args)), attributes]
-    return Refusal(arguments, _name_of(type(error)), storable_text(message_of(error)), state)
+    return Refusal(arguments, _name_of(type(error)), _to_stored(message_of(error)), state)
 
 
 def message_of(error: Exception) -> str:
@@ -48,11 +49,11 @@ def _is_storable(value: object) -> bool:
     if isinstance(value, str):
         return True
     text, error = values.to_result(value)
-    return error is None and storable_text(text or "") == (text or "")
+    return error is None and _to_stored(text) == text
 
 
-def _to_stored(value: object) -> object:
-    return storable_text(value) if isinstance(value, str) else value
+def _to_stored(value: Any) -> Any:
+    return storable_text(value, is_replayed=True) if isinstance(value, str) else value
 
 
 def _name_of(kind: type[Exception]) -> str:

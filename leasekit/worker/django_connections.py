@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # slow to import
 
 MAX_CHECK_SECONDS: Final = 0.01
 NOT_WRITES: Final = "SELECT", "SET", "SAVEPOINT", "RELEASE", "ROLLBACK"
-CHANGES_ROWS: Final = r"(?i)(?<!FOR )\b(INSERT|UPDATE|DELETE|MERGE|TRUNCATE)\b"
+CHANGES_ROWS: Final = r"(?i)(^|[();]|\*/)\s*(INSERT|UPDATE|DELETE|MERGE|TRUNCATE)\b"
 CANNOT_COMMIT: Final = (
     "Django cannot commit the handler's writes, because the handler closed the connection "
     "or caught an error outside a nested atomic block"

@@ -25,8 +25,9 @@ class _Transaction:
     """What is known about the open transaction of a session or a connection."""
 
     def __init__(self, *, is_standalone: bool = False, has_writes: bool | None = None) -> None:
-        self.is_standalone = is_standalone  # a job began it on a connection, without a session
-        self.has_writes = has_writes  # None if it began before any worker
+        self.is_standalone = is_standalone  # a job began it, and not as a part of a session
+        self.has_writes = has_writes  # None if only the database can tell
+        self.connections: WeakSet[Any] = WeakSet()  # of a session
         self.user: Transactions | None = None
         self.tasks: set[Any] = set()  # in which `user` has used it
         self.is_shared = False  # so a rollback could undo other work than that of `user`
@@ -59,11 +60,18 @@ class Transactions:
     def _may_roll_back(self, target: Any) -> bool:
         if not self._has_alone(target):
             return False
+        transaction = _transactions[target]
         if _is_connection(target):
-            return _transactions[target].is_standalone
+            return transaction.is_standalone
         if _is_connection(target.bind):  # a test can mean to roll that back much later
             return self._may_roll_back(target.bind)
-        return not target.is_active or self._has_alone(target.connection())
+        if not transaction.is_standalone and target.get_transaction().origin.name != "AUTOBEGIN":
+            return False  # the caller's `begin` block would refuse all later statements
+        if not target.is_active:
+            return True
+        has_missed_connection = transaction.has_writes is None
+        connections = [target.connection()] if has_missed_connection else transaction.connections
+        return all(map(self._has_alone, connections))
 
     def _has_alone(self, target: Any) -> bool:
         transaction = _note_use(target)
@@ -124,12 +132,13 @@ def _listen() -> None:
             on_begin(session)
 
     def on_session_connect(session: Any, _: object, connection: Any) -> None:
+        _note_use(session).connections.add(connection)
         _note_use(connection).is_standalone &= connection is session.bind
 
-    def on_statement(connection: Any, _: object, statement: str, *__: object) -> None:
+    def on_statement(connection: Any, _: object, statement: object, *__: object) -> None:
         transaction = _note_use(connection)
-        if not statement.lstrip()[:6].upper().startswith(("SELECT", "BEGIN")):
-            transaction.has_writes = True
+        if not str(statement).lstrip()[:6].upper().startswith(("SELECT", "BEGIN")):
+            transaction.has_writes = None
 
     def on_session_use(session: Any, *_: object) -> None:
         _note_use(session)

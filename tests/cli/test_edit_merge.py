@@ -233,6 +233,15 @@ class BeginEndTest(EditCommandTestCase):
                 self.assertEqual((status, "--db" in stderr), (125, True))
         self.assertEqual((self.file.read_text(), self.copy.exists()), (OLD, True))
 
+    def test_copy_or_file_with_a_wal_is_refused(self) -> None:
+        for wal in '"$LEASE_OUTPUT-wal"', "plan.md-wal":
+            script = f'echo new > "$LEASE_OUTPUT"; echo rows > {wal}'
+            status, _, stderr = self.run_in_process("edit", "plan.md", "sh", "-c", script)
+            self.assertEqual((status, "-wal'; close" in stderr), (125, True))
+        (self.folder / "plan.md-wal").rename(self.folder / "mine.md-wal")
+        self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 125)
+        self.assertEqual(self.file.read_text(), OLD)
+
     def test_failed_merge_changes_neither_version(self) -> None:
         tools = self.folder / "tools"
         tools.mkdir()

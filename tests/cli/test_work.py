@@ -137,6 +137,12 @@ class WorkTest(QueueCommandTestCase):
         self.assertEqual([self.run_in_process(*argv)[0] for argv in commands], [0, 0, 0])
         self.assertEqual(self.jobs(), [("job", "open", 0), ("other", "done", 1)])
 
+    def test_job_that_cleans_its_output_away_is_given_up_at_once(self) -> None:
+        self.run_in_process("add", "a")
+        clean = "sh", "-c", "rm -r .a.leases-*"
+        stderr = self.run_in_process("work", "--output", "{name}", "--stdout", *clean)[2]
+        self.assertEqual((self.jobs(), "git clean" in stderr), ([("a", "given up", 1)], True))
+
     def test_job_that_leaves_a_process_running_is_given_up_at_once(self) -> None:
         self.run_in_process("add", "a")
         program = patched_leases("child.BACKGROUND_WAIT_SECONDS = 0")

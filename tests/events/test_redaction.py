@@ -39,6 +39,8 @@ https://a.webhook.office.com/webhookb2/a@b/IncomingWebhook/***/c
 Command '['curl', '-u', 'shop:***', 'https://example.com']' returned non-zero exit status 7.
 Command 'curl -sS --user shop:*** https://example.com' timed out
 Command '['mysqldump', '-h', 'db', '-p***', 'shop']' returned non-zero exit status 2.
+curl -sSu shop:*** -ushop:*** -u ***: --oauth2-bearer *** -H 'X-Auth-Key: ***' -H 'Cookie: a=***'
+MYSQL_PWD=*** gpg --passphrase *** -c a
 sshpass -p *** ssh -p 2222 backup
 docker login -u shop -p '***' registry.example.com
 ['redis-cli', '-h', 'cache', '-a', '***', 'ping']
@@ -74,6 +76,9 @@ https://api.example.com/?sort_key=name&monkey=1&code=404
 WWW-Authenticate: Bearer error="invalid_token"; missing bearer credentials; token: expired
 if password == expected:
 SyntaxError: unexpected token: '}'
+date -u +%H:%M; git push -u origin main; rsync -a backup:reports/ .; pg_dump --no-password shop
+docker run -u www:www --name mongo -p 27017:27017 mongo
+cd /var/lib/mysql && find . -print; cp out.zip -P /srv
 mkdir -p out; ssh -p 2222 host; docker run -u 1000:1000 -p 80:80 image; mysql -P 3306 -p shop
 docker login --password-stdin example.com; the option --token is required
 """
@@ -93,12 +98,14 @@ class RedactionTest(unittest.TestCase):
 
     def test_long_value_of_a_variable_with_a_secrets_name(self):
         variables = {
-            "SMTP_PASSWORD": "correct\\horse battery",
+            "AWS_SECRET_ACCESS_KEY": "correct\\horse battery",
             "A_TOKEN": "short",
             "TOKEN_URL": "a long plain value",
         }
         with mock.patch.dict(os.environ, variables):
-            text = storable_text(f"{[*variables.values()]} {quote(variables['SMTP_PASSWORD'])}")
+            text = storable_text(
+                f"{[*variables.values()]} {quote(variables['AWS_SECRET_ACCESS_KEY'])}"
+            )
         self.assertEqual(text, "['***', 'short', 'a long plain value'] ***")
 
     def test_json_inside_json(self):

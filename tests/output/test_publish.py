@@ -130,6 +130,15 @@ class SiblingTest(HoldTestCase):
         self.assertEqual(work(write, output=self.folder / "{name}.md"), ["job"])
         self.assertEqual((status("job").jobs[0].attempts, list(self.folder.glob("*.md"))), (1, []))
 
+    def test_file_with_a_wal_is_not_replaced(self):
+        file, wal = self.folder / "a.db", self.folder / "a.db-wal"
+        wal.write_text("frames that SQLite would apply to the new file")
+        with self.assertRaisesRegex(ValueError, "a.db-wal"), hold("a", output=file) as held:
+            write_output(held, "new")
+        wal.write_text("")
+        with hold("a", output=file) as held:
+            write_output(held, "new")
+
     def test_files_of_the_file_system_itself_do_not_count(self):
         with hold("a", output=self.folder / "a.md") as held:
             for name in "a.md", "._a.md", ".nfs00a1":

@@ -41,7 +41,8 @@ SPAWN_STATUS_HELP: Final = f"""\
 MISSING_OUTPUT_MESSAGE: Final = """\
 COMMAND succeeded but did not create $LEASE_OUTPUT; add --stdout, or try: \
 sh -c '... > "$LEASE_OUTPUT"'"""
-REMOVED_OUTPUT_MESSAGE: Final = "COMMAND succeeded, but its staging directory was removed"
+REMOVED_COPY_MESSAGE: Final = """\
+COMMAND succeeded, but its staging directory was removed; exclude '.*.edit-*' from the cleanup"""
 
 
 class CommandOptions(Options):
@@ -157,8 +158,10 @@ def supervise_command(
         return  # the hold or attempt reports the reason instead of publishing
     raise_for_status(status)
     if held.output and not os.path.lexists(held.output):
-        message = MISSING_OUTPUT_MESSAGE if held.output.parent.exists() else REMOVED_OUTPUT_MESSAGE
-        raise CommandFailed(ExitStatus.FAILED, message)
+        if held.output.parent.exists():
+            raise CommandFailed(ExitStatus.FAILED, MISSING_OUTPUT_MESSAGE)
+        if hasattr(held, "input"):  # otherwise, publishing finds out who has removed it
+            raise CommandFailed(ExitStatus.FAILED, REMOVED_COPY_MESSAGE)
 
 
 def raise_for_status(status: int) -> None:

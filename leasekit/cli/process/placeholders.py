@@ -41,7 +41,7 @@ def check_placeholders(command: Sequence[str], warn: Callable[[str], None]) -> N
             f"use {variable} in a shell, as in: sh -c 'cp {variable} {variable}.bak'"
         )
         if not (re.search(CODE, argument) or _expects_script(arguments[:index])):
-            raise ValueError(problem)
+            raise ValueError(f"{problem}; the script of sh -c can also have literal braces")
         if os.path.basename(command[0]) in SHELLS:
             warning = warning or problem
     if not warning and _has_bare_braces(command):

@@ -14,6 +14,7 @@ from typing import Final
 VARIABLE_PREFIX: Final = "WATCHDOG_COMMAND_"  # followed by a command's mark
 SCRIPT: Final = f"""
 trap '' HUP INT QUIT TERM
+unset TMOUT
 while read -r mark ids; do
     name={VARIABLE_PREFIX}$mark
     if [ "$ids" ]; then export "$name=$ids"; else unset "$name"; fi

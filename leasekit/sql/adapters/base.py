@@ -16,10 +16,6 @@ COLON_PARAMETERS: Final = Dialect(parameter_format=":{}")
 PERCENT_PARAMETERS: Final = Dialect(parameter_format="%({})s")
 LIBPQ_IN_TRANSACTION: Final = 2, LIBPQ_IN_ERROR  # the first is PQTRANS_INTRANS
 GET_TRANSACTION_ID: Final = "SELECT txid_current_if_assigned()"
-COUNT_WRITES: Final = {
-    "sqlite": "SELECT total_changes()",
-    "postgresql": "SELECT sum(n_tup_ins + n_tup_upd + n_tup_del) FROM pg_stat_xact_user_tables",
-}
 
 _Result = TypeVar("_Result")
 
@@ -87,9 +83,9 @@ class Adapter(ABC):
     def has_transaction(self) -> bool:
         """Return whether the caller has begun a transaction, which is then the caller's to end."""
 
-    async def count_writes(self) -> int:
-        """Return a number that rises with each row that the open transaction writes."""
-        return int((await self.execute(COUNT_WRITES[self.engine], {}))[0][0])
+    def count_unflushed(self) -> int:
+        """Return the number of changes that an ORM has yet to send."""
+        return 0
 
     def would_join_transaction(self) -> bool:
         """Return whether `run_in_transaction` would leave the commit to an outer transaction."""
@@ -142,3 +138,11 @@ def watch_sqlite(connection: sqlite3.Connection, token: int) -> TransactionWatch
         return bool(connection.execute(f"SAVEPOINT {savepoint}"))
 
     return TransactionWatch(lambda: connection.in_transaction, is_same)
+
+
+def sqlstate_of(error: BaseException) -> str | None:
+    """Django and SQLAlchemy wrap the driver's exception, and psycopg2 calls the code `pgcode`."""
+    for each in error, error.__cause__:
+        if code := getattr(each, "sqlstate", None) or getattr(each, "pgcode", None):
+            return str(code)
+    return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
-from sqlalchemy import Connection, text
+from sqlalchemy import Connection, inspect, text
 from sqlalchemy.orm import Session
 
 from leasekit.backends.base import Parameters, Row
@@ -78,11 +78,13 @@ class SQLAlchemyAdapter(Adapter):
         """Return whether SQLAlchemy has begun a transaction."""
         return self._target.in_transaction()
 
-    async def count_writes(self) -> int:
-        """Also count what a session has not flushed."""
-        target = self._target
-        pending = (target.new, target.dirty, target.deleted) if isinstance(target, Session) else ()
-        return await super().count_writes() + sum(map(len, pending))
+    def count_unflushed(self) -> int:
+        """Count the pending objects of a session, and their changed attributes."""
+        if not isinstance(session := self._target, Session):
+            return 0
+        pending = [*session.new, *session.dirty, *session.deleted]
+        attributes = (attribute for each in pending for attribute in inspect(each).attrs)
+        return len(pending) + sum(each.history.has_changes() for each in attributes)
 
     def would_join_transaction(self) -> bool:
         """Return whether a session is bound to a connection that has begun a transaction."""
