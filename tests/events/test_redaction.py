@@ -9,7 +9,9 @@ import unittest
 from unittest import mock
 from urllib.parse import quote
 
+from leasekit import NotPerformed
 from leasekit.text import storable_text
+from leasekit.tools import refusals
 
 SECRET = "sk-9f3Kq_81x.Zz"
 WITH_SECRET = r"""
@@ -103,9 +105,10 @@ class RedactionTest(unittest.TestCase):
             "TOKEN_URL": "a long plain value",
         }
         with mock.patch.dict(os.environ, variables):
-            text = storable_text(
-                f"{[*variables.values()]} {quote(variables['AWS_SECRET_ACCESS_KEY'])}"
-            )
+            message = f"{[*variables.values()]} {quote(variables['AWS_SECRET_ACCESS_KEY'])}"
+            text = storable_text(message)
+            refusal = refusals.describe(NotPerformed(f"{message} --token {SECRET}"), {})
+        self.assertEqual(refusal.message, f"{message} --token {SECRET}")  # which a retry replays
         self.assertEqual(text, "['***', 'short', 'a long plain value'] ***")
 
     def test_json_inside_json(self):

@@ -169,7 +169,7 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
 
     def test_effect_that_writes_in_the_hooks_transaction_is_refused(self):
         def end(name):
-            query = "WITH one AS (SELECT 1) SELECT * FROM item FOR UPDATE"
+            query = "WITH one AS (SELECT 'delete') SELECT * FROM item FOR UPDATE"
             current().effect("ask", lambda key: bool(self.django.execute(query)))
             if name == "a":
                 current().effect("charge", lambda key: self.django.insert("receipt"))

@@ -6,12 +6,16 @@ python3 -m unittest tests.integration.drivers.test_sqlalchemy_worker
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
+from unittest import mock
 
 import sqlalchemy
+from psycopg.errors import DivisionByZero
+from psycopg.sql import SQL
 from sqlalchemy import orm, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 from leasekit import add, coroutines, sql
+from leasekit.sql.statements import COUNT_WRITES
 from leasekit.worker import sqlalchemy_transactions
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
@@ -102,6 +106,26 @@ class SQLiteTest(SqlTestCase):
             self.run_jobs(session, lambda name: session.execute(READ), "fails")
             self.assertTrue(outer.is_active)
 
+    def test_begin_block_of_the_caller_stays_open(self):
+        with self.session.begin() as block:
+            self.run_jobs(self.session, lambda name: self.session.execute(READ), "fails")
+            self.assertTrue(block.is_active)
+
+    def test_session_with_several_binds_after_a_read_that_is_no_select(self):
+        def handler(held):
+            if held.name == "reads":
+                query = text("WITH one AS (SELECT 1) SELECT * FROM one")
+                session.execute(query, bind_arguments={"mapper": Item})
+            else:
+                insert(session, held.name)
+                raise ValueError
+
+        add("reads", "fails")
+        with orm.Session(binds={Base: self.engine}) as session:
+            self.work(handler, attempts=1)
+            session.commit()
+        self.assertEqual(self.items(), [])
+
     def test_transaction_that_another_thread_has_used_is_left_alone(self):
         def handler(held):
             self.session.execute(READ)
@@ -149,13 +173,30 @@ class SQLiteTest(SqlTestCase):
         asyncio.run(main())
         self.assertIn("commits", self.items())
 
-    def test_object_that_a_step_adds_to_a_fenced_session_counts_as_a_write(self):
-        with self.assertRaisesRegex(RuntimeError, "written rows"), self.hold(once=True) as held:
+    def test_step_is_blamed_for_its_own_unflushed_change_and_not_for_an_autoflush(self):
+        with self.assertRaisesRegex(RuntimeError, "'charge' has"), self.hold(once=True) as held:
             with self.session.begin():
                 sql.fence(self.session, held)
-                held.effect("charge", lambda key: self.session.add(Item(value="receipt")))
+                self.session.add(Item(value="flushed by the step"))
+                held.effect("read", lambda key: len(self.session.query(Item).all()))
+                self.session.add(item := Item())
+                held.effect("charge", lambda key: setattr(item, "value", "receipt"))
 
 
 class PostgresTest(PostgresApplicationMixin, SQLiteTest):
     def arguments(self, *, is_async=False):
         return {"url": "postgresql+psycopg://", "connect_args": {"options": self.options}}
+
+    def test_statement_need_not_be_a_string(self):
+        with self.engine.connect() as connection:
+            add("a")
+            self.assertEqual(
+                self.work(lambda held: bool(connection.exec_driver_sql(SQL("SELECT 1")))), []
+            )
+
+    def test_error_in_counting_the_writes_is_raised_unless_the_transaction_had_failed(self):
+        with self.failing_hold() as held, self.app.begin():
+            self.app.call("fence", held)
+            with mock.patch.dict(COUNT_WRITES, postgresql="SELECT 1 / 0"):
+                self.assertRaises(DivisionByZero, held.effect, "first", self.fail)
+            self.assertEqual(held.effect("second", lambda key: 1), 1)
