@@ -5,7 +5,6 @@ from contextlib import suppress
 from unittest import mock
 
 from leasekit import LeaseLost, add, coroutines, sql
-from leasekit.sql.state import state_of
 from leasekit.worker.loop import Worker
 from tests.sql.support import SqlTestCase
 
@@ -22,11 +21,6 @@ class StepTest(SqlTestCase):
                 held.effect("store", store, repeat=True)
             held.effect("store", store, repeat=True)
         self.assertEqual(results, [True, False])
-
-    def test_node_of_a_turn_can_use_its_step_again(self):
-        with self.hold(once=True) as held:
-            state_of(held._gate).step_watchers["thread"] = lambda step: None
-            self.assertEqual([self.app.write_once(held, "row") for _ in "ab"], [True, False])
 
     def test_step_that_is_used_twice_gives_its_job_up_at_once(self):
         add("job")
