@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from contextvars import copy_context
 from unittest import mock
 
 from leasekit import add, add_many, coroutines, hold, status
@@ -46,3 +47,10 @@ class DefaultDatabaseTest(QueueTestCase):
         with mock.patch.dict(os.environ, LEASES_DB=self.other_spelling()):
             self.assertEqual(self.work(handler, db=own), [])
         self.assertEqual(self.jobs("state"), [("done",)] * 2)
+
+    def test_task_that_outlives_its_job_is_no_handler(self):
+        contexts = []
+        add("a")
+        self.work(lambda held: contexts.append(copy_context()))
+        with mock.patch.dict(os.environ, LEASES_DB=self.other_database()):
+            self.assertEqual(contexts[0].run(add, "later"), 1)

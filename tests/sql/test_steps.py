@@ -1,6 +1,7 @@
 """`fence` and `record_once` beside the steps of effects, and in an attempt that was stopped."""
 
 import asyncio
+import sqlite3
 from contextlib import suppress
 from unittest import mock
 
@@ -21,6 +22,54 @@ class StepTest(SqlTestCase):
                 held.effect("store", store, repeat=True)
             held.effect("store", store, repeat=True)
         self.assertEqual(results, [True, False])
+
+    def test_work_can_start_again_after_a_fence_has_failed_or_another_database_has_rolled_back(
+        self,
+    ):
+        def fail_to_fence():
+            self.do_not_wait_for_locks(self.app)
+            with self.paused_writer("other"):
+                self.assertRaises(sqlite3.OperationalError, self.app.write, held, "locked")
+
+        def roll_back_elsewhere():
+            other = self.connect_sqlite(":memory:")
+            sql.create_tables(other)
+            sql.fence(other, held)
+            other.rollback()
+
+        with self.hold(once=True) as held:
+            self.app.write_once(held, "row")
+            for interruption in fail_to_fence, roll_back_elsewhere:
+                interruption()
+                self.assertIs(self.app.write_once(held, "row"), False)
+
+    def test_step_can_commit_on_a_connection_that_is_always_in_a_transaction(self):
+        def store(key):
+            self.app.write(held, "row")
+            self.app.execute("BEGIN")  # as `autocommit=False` does
+
+        with self.hold(once=True) as held:
+            held.effect("store", store)
+        self.assertEqual(self.items(), ["row"])
+
+    def test_asynchronous_tool_is_not_blamed_for_a_write_after_a_concurrent_one(self):
+        async def main():
+            async with coroutines.hold("job", once=True) as held:
+
+                @held.tool(once_per=["seconds"])
+                async def wait(seconds: float):
+                    await asyncio.sleep(seconds)
+
+                async def handle(seconds):
+                    await wait(seconds)
+                    self.app.insert(seconds)
+
+                with self.app.begin():
+                    sql.fence(self.app.connection, held)
+                    await asyncio.gather(handle(0.01), handle(0.1))
+
+        asyncio.run(main())
+        self.assertEqual(self.items(), ["0.01", "0.1"])
 
     def test_step_that_is_used_twice_gives_its_job_up_at_once(self):
         add("job")

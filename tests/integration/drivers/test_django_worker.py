@@ -5,7 +5,7 @@ python3 -m unittest tests.integration.drivers.test_django_worker
 
 import asyncio
 import threading
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, connections, transaction
@@ -179,6 +179,16 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
             given_up = outer.effect("drain", lambda key: self.work_in_transaction(end))
         self.assertEqual((given_up, self.items()), (["a"], ["b", "c"]))
         self.assertIn("'charge' has written rows", status("a").jobs[0].reason)
+
+    def test_effect_can_write_in_the_block_of_a_test_case(self):
+        self.configure()
+        block = self.django.begin()
+        block._from_testcase = True
+        with block:
+            given_up = self.work(
+                lambda held: held.effect("store", self.django.insert), around=nullcontext
+            )
+        self.assertEqual(given_up, [])
 
     def test_hook_commits_after_an_error_in_a_savepoint(self):
         self.configure()

@@ -16,6 +16,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from leasekit import JobConflict, add, coroutines, sql
+from leasekit.sql import adding
 from leasekit.sql import coroutines as async_sql
 from tests.integration.support.applications import (
     AsyncApplication,
@@ -176,8 +177,15 @@ class AsyncSQLAlchemyMixin(EventLoopMixin):
                 calls = (async_sql.add(self.app.connection, f"{n}a", f"{n}b") for n in range(3))
                 return await asyncio.gather(*calls)
 
+        async def add_alone(*arguments, real_add=adding.add):
+            self.assertFalse(alone.locked())
+            async with alone:
+                return await real_add(*arguments)
+
+        alone = asyncio.Lock()
         add(db=self.app_address)
-        self.assertEqual(self.app.run(main()), [2, 2, 2])
+        with mock.patch.object(adding, "add", add_alone):
+            self.assertEqual(self.app.run(main()), [2, 2, 2])
 
     def wrap(self, engine):
         return AsyncSession(engine)

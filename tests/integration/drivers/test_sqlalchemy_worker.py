@@ -19,6 +19,7 @@ from leasekit.sql.statements import COUNT_WRITES
 from leasekit.worker import sqlalchemy_transactions
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
+from tests.support.holds import TIMEOUT_SECONDS
 
 READ = text("SELECT count(*) FROM item")
 
@@ -157,6 +158,36 @@ class SQLiteTest(SqlTestCase):
         add("fails", "commits")
         asyncio.run(main())
         self.assertEqual(self.items(), ["commits"])
+
+    def test_attempt_that_fails_although_its_handler_returns_is_rolled_back(self):
+        def handler(held):
+            self.session.add(Item(value="late"))
+            held.lost.wait(TIMEOUT_SECONDS)
+
+        add("a")
+        self.work(handler, attempts=1, limit=0.05)
+        self.session.commit()
+        self.assertEqual(self.items(), [])
+
+    def test_transaction_of_a_task_that_is_still_running_is_left_alone(self):
+        async def write():
+            self.session.add(Item(value="task"))
+            await asyncio.sleep(0.2)
+            self.session.commit()
+
+        async def handler(held):
+            tasks.append(asyncio.create_task(write()))
+            await asyncio.sleep(0)
+            raise ValueError
+
+        async def main():
+            await coroutines.work(handler, attempts=1)
+            await tasks[0]
+
+        tasks = []
+        add("a")
+        asyncio.run(main())
+        self.assertEqual(self.items(), ["task"])
 
     def test_failed_task_does_not_undo_a_concurrent_job(self):
         async def main():
