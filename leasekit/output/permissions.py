@@ -13,6 +13,7 @@ from leasekit.libc import call_libc
 from leases import suppress_errors
 
 COPYFILE_ACL: Final = 1  # see copyfile(3) of macOS
+CHECK_ACL: Final = COPYFILE_ACL | 1 << 16  # with COPYFILE_CHECK
 ACL_ATTRIBUTE: Final = "system.posix_acl_access"  # the mode bits are a summary of this ACL
 LABEL_ATTRIBUTES: Final = "security.selinux", "security.SMACK64"
 
@@ -32,7 +33,8 @@ def copy_permissions(path: str | Path, file: str) -> None:
         old = os.stat(file)
     except FileNotFoundError:
         return
-    if not hasattr(os, "listxattr") and _has_acl(file):
+    has_other_acl = not hasattr(os, "listxattr") and _has_acl(file)
+    if has_other_acl and sys.platform != "darwin":
         message = "cannot preserve the file's ACL on this system; remove the ACL, or the file"
         raise PermissionError(errno.EPERM, message, file)
     new = os.stat(path)
@@ -53,7 +55,7 @@ def copy_permissions(path: str | Path, file: str) -> None:
                 os.setxattr(path, name, value)
         if is_file:
             os.chmod(path, stat.S_IMODE(old.st_mode))
-            if sys.platform == "darwin":
+            if has_other_acl:
                 call_libc("copyfile", os.fsencode(file), os.fsencode(path), None, COPYFILE_ACL)
     except PermissionError as error:
         message = "no permission to preserve the file's owner and group, ACL or security label"
@@ -61,10 +63,12 @@ def copy_permissions(path: str | Path, file: str) -> None:
 
 
 def _has_acl(file: str) -> bool:
-    """Ask the C library of Linux or FreeBSD, because Python cannot."""
+    """Ask the C library, because Python cannot."""
     with suppress_errors(OSError):
         if sys.platform == "linux":
             return call_libc("getxattr", os.fsencode(file), ACL_ATTRIBUTE.encode(), None, 0) > 0
+        if sys.platform == "darwin":
+            return call_libc("copyfile", os.fsencode(file), None, None, CHECK_ACL) > 0
         if sys.platform.startswith("freebsd"):
             return call_libc("acl_extended_file_np", os.fsencode(file)) > 0
     return False

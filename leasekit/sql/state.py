@@ -37,7 +37,7 @@ class HolderState:
         token: Identifies the holder in fence rows. Epochs cannot, because they start again when the
             lease database is recreated.
         highest_count: The most that its calls of `fence` have added to the token in any row.
-        latest_fence: The database of the latest `fence` call, and the token that it left.
+        latest_token: What the latest `fence` call has stored.
         first_tokens: For each database, the token that the holder's first `fence` call found.
         transactions: The latest fenced transaction of each driver connection, by its identity.
         open_transactions: Those that the work must have ended before it completes.
@@ -50,7 +50,7 @@ class HolderState:
 
     token: int = field(default_factory=lambda: 1 + secrets.randbelow(LARGEST // 2))
     highest_count: int = 0
-    latest_fence: tuple[Hashable, int] = None, 0
+    latest_token: int = 0
     first_tokens: dict[Hashable, int] = field(default_factory=dict)
     transactions: dict[int, FencedTransaction] = field(default_factory=dict)
     open_transactions: OpenTransactions = field(default_factory=OpenTransactions)
@@ -64,12 +64,14 @@ class HolderState:
         """Return whether a token that LOCK_FENCE has returned is this holder's."""
         return self.token <= token <= self.token + self.highest_count + 1
 
-    def note_fence(self, database: Hashable, token: int) -> None:
-        """Forget the steps unless the previous transaction is known not to have rolled back."""
-        latest_database, latest_token = self.latest_fence
-        if database != latest_database or token <= latest_token:
+    def note_fence(self, token: int) -> None:
+        """Forget the steps unless the token has risen, which shows that nothing has rolled back.
+
+        A transaction on another database forgets them too, either at once or on the way back.
+        """
+        if token <= self.latest_token:
             self.used_steps.clear()
-        self.latest_fence = database, token
+        self.latest_token = token
         self.highest_count = max(self.highest_count, token - self.token)
 
     def list_open(self, *, besides: int) -> list[FencedTransaction]:
