@@ -280,9 +280,8 @@ if sys.version_info >= (3, 12):  # added the `autocommit` attribute
             with self.losing_hold(once=True) as held:
                 self.app.call("seal", held)
                 self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
-                self.assertEqual(
-                    [self.app.write_once(held, "step") for _ in range(2)], [True, False]
-                )
+                self.assertIs(self.app.write_once(held, "step"), True)
+                self.assertRaisesRegex(ValueError, "used", self.app.write_once, held, "step")
                 cancel("job")
                 self.app.insert("discarded")
                 self.assertRaises(Cancelled, self.app.call, "fence", held)
