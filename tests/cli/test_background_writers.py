@@ -54,7 +54,8 @@ class BackgroundWriterTest(CommandTest):
     def test_output_of_a_terminated_writer_is_not_published(self):
         for writer, launcher in (OPEN, ""), (WRITE, ""), (OPEN, "setsid"):
             with self.subTest(writer):
-                command = background(writer, "sleep 0.6", launcher)
+                idle = 'exec 2>&-; while [ -e "$LEASE_OUTPUT" ]; do sleep 0.02; done'
+                command = background(writer, idle, launcher)
                 status, _, stderr = self.leases(*RUN, "--once", *command, program=SHORT_WRITER_WAIT)
                 self.assertEqual((status, self.output.read_text()), (125, "old\n"))
                 self.assertIn("left processes running", stderr)

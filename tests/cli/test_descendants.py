@@ -259,7 +259,8 @@ class DeathTest(StepTestCase):
 
     def test_it_also_stops_other_groups_but_not_those_of_a_finished_job(self):
         self.run_in_process("add", "finished", "running")
-        script = f'({STEP} &); [ "$LEASE_NAME" = finished ] || sleep 100; sleep 0.2'
+        script = f'({STEP} &); [ "$LEASE_NAME" = finished ] || sleep 100; '
+        script += "until [ -s begun ]; do sleep 0.02; done"
         process = self.start_job(script, argv=("work",))
         self.wait_until(lambda: len(self.running_steps()) == 2, "both steps have begun")
         first, _ = self.running_steps()

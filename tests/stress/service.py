@@ -77,6 +77,7 @@ IFS= read -r payload < "$LEASE_PAYLOAD" || exit 1
 started_ms=$(date +%s%3N) || exit 1
 nonce=$$-$started_ms
 log attempt "$WRITE" attempt ", \"$nonce\", \"$queue\", $payload, $started_ms"
+[ "$status_on_sigterm" = 0 ] || log "attempt without grace" "$EVENT" ungraced
 stop() {
     log "interrupted attempt" "$EVENT" unfinished
     while [ -e "$prefix.stubborn" ]; do sleep 0.02; done
@@ -410,7 +411,7 @@ def run_commands(prefix, options):
     from leasekit.__main__ import main  # only this role needs it
 
     arguments = [f"--{option}={value}" for option, value in options.items() if value is not None]
-    # Without a grace period SIGTERM is only forwarded, and status 0 would rightly complete the job.
+    # Without a grace period SIGTERM is only forwarded, and status 0 would give the job up.
     status_on_sigterm = "1" if options["grace"] is None else "0"
     script = f"WRITE='{WRITE}' EVENT='{EVENT}' FAIL_FIRST='{FAIL_FIRST}'{COMMAND}"
     command = ["sh", "-c", script, "sh", str(prefix), options["queue"], status_on_sigterm]

@@ -17,9 +17,10 @@ from tests.support.attempts import check_counted_attempts
 
 LIST_JOBS = """
 SELECT name, state, job.epoch, queue, priority, payload, job.result, lease.result IS NOT NULL,
-    attempts
+    attempts, coalesce(reason, '')
 FROM leases_queue AS job LEFT JOIN lease ON resource = name
 """
+REFUSAL = "exited with status 0 after SIGTERM"
 LIST_ORDERS = "SELECT name FROM shop_order"
 LIST_FAILURES = "SELECT name, epoch, detail FROM leases_event WHERE kind = 'failed'"
 
@@ -33,6 +34,7 @@ class StoredJob(NamedTuple):
     result: object
     is_lease_completed: bool
     attempts: int
+    reason: str
 
 
 class Request(NamedTuple):
@@ -65,8 +67,8 @@ def parse(text):
 
 def read_jobs(query):
     return {
-        name: StoredJob(*columns, parse(payload), parse(result), bool(is_completed), attempts)
-        for name, *columns, payload, result, is_completed, attempts in query(LIST_JOBS)
+        name: StoredJob(*columns, parse(payload), parse(result), bool(is_done), attempts, reason)
+        for name, *columns, payload, result, is_done, attempts, reason in query(LIST_JOBS)
     }
 
 
@@ -81,7 +83,7 @@ def verify_service(records, jobs, files):
     attempts = [LoggedAttempt(*fact) for fact in facts_of(records, "attempt")]
     yield from check_adds(records, requests, jobs)
     yield from check_attempts(attempts, requests)
-    yield from check_completions(jobs)
+    yield from check_completions(records, jobs)
     yield from check_results(records, attempts, jobs)
     yield from check_readers(records, jobs)
     yield from check_files(jobs, files)
@@ -94,8 +96,10 @@ def check_counts(records, query, directory):
     spared = {tuple(attempt) for attempt in facts_of(records, "spared")}
     yield from check_counted_attempts(query, directory, ended, spared=spared)
     unfinished = {tuple(attempt) for attempt in facts_of(records, "unfinished")}
+    ungraced = list_ungraced(records)
     for name, epoch, detail in query(LIST_FAILURES):
-        if (name, epoch) not in unfinished:
+        was_refused = (name, epoch) in ungraced and REFUSAL in detail
+        if (name, epoch) not in unfinished and not was_refused:
             yield f"sound attempt failed: {name!r} epoch {epoch}: {detail}"
 
 
@@ -141,9 +145,17 @@ def check_attempts(attempts, requests):
             yield f"started before its delay: {attempt} of {request}"
 
 
-def check_completions(jobs):
+def list_ungraced(records):
+    """Return the attempts whose status 0 is refused if it coincides with a forwarded SIGTERM."""
+    return {tuple(attempt) for attempt in facts_of(records, "ungraced")}
+
+
+def check_completions(records, jobs):
+    ungraced = list_ungraced(records)
     for name, job in jobs.items():
-        if job.state != "done" and (job.state, job.attempts) != ("given up", SERVICE_ATTEMPTS):
+        was_refused = (name, job.epoch) in ungraced and REFUSAL in job.reason
+        may_be_given_up = was_refused or job.attempts == SERVICE_ATTEMPTS
+        if job.state != "done" and not (job.state == "given up" and may_be_given_up):
             yield f"unfinished job: {name!r} is {job}"
         if len({job.state == "done", job.is_lease_completed, job.result is not None}) > 1:
             yield f"partial completion: {name!r} is {job}"

@@ -82,6 +82,15 @@ class ServiceVerifierTest(unittest.TestCase):
         (self.config.output_directory / ".staging").mkdir()
         self.assertEqual(self.violations(("unfinished", "job", 1)), set())
 
+    def test_status_0_may_be_refused_only_without_a_grace_period(self):
+        self.execute(
+            "UPDATE lease SET result = NULL; UPDATE leases_queue SET state = 'given up', "
+            "result = NULL, reason = 'COMMAND exited with status 0 after SIGTERM'"
+        )
+        self.facts["read"] = []
+        self.assertEqual(self.violations(), {"unfinished job"})
+        self.assertEqual(self.violations(("ungraced", "job", 2)), set())
+
     def test_lost_add(self):
         self.assertEqual(self.violations(("added", "absent")), {"lost add"})
 

@@ -9,16 +9,17 @@ PYDANTIC_PROGRAM = """
 import datetime, decimal, sys
 from pydantic import BaseModel, SecretStr
 from leasekit import hold
+from contextlib import suppress
 class Order(BaseModel):
     tags: set[str]
     prices: dict[datetime.date, decimal.Decimal]
     card: SecretStr
-with hold("job", once=True) as held:
+with suppress(KeyError), hold("job", once=True) as held:
     @held.tool(once_per=["order"])
     def place(order):
         print(type(order).__name__)
     place(Order(tags=set("abcdef"), prices={"2026-12-28": "1.10"}, card=sys.argv[1]))
-    sys.exit()"""
+    raise KeyError"""
 
 
 class ProgramTest(CommandTest):

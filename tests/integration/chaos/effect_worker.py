@@ -80,6 +80,12 @@ class EffectWorker(WorkerProcess):
     def descendants(self) -> dict[int, str]:
         return super().descendants() if self.kind is Kind.SHELL else {}  # only it runs commands
 
+    def kill_with_watchdog(self) -> None:
+        """Kill the worker, and the shell that would then stop its commands."""
+        (watchdog,) = (pid for pid, text in self.descendants().items() if "WATCHDOG" in text)
+        os.kill(watchdog, signal.SIGKILL)
+        self.kill()
+
     def wait_for_session(self) -> int:
         """Wait for the worker and any orphans to exit, and return the worker's exit status."""
         status = self.wait()

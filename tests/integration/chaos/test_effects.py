@@ -223,7 +223,7 @@ class ShellScenarios:
         leasekit.add(JOB)
         with self.receiver.withhold_replies() as withheld:
             a = self.start_and_wait_for(withheld)
-            a.kill()
+            a.kill_with_watchdog()
         self.assert_exits(a, -SIGKILL)
         self.take_over()
         self.assert_done_with_request_from(a)
@@ -232,7 +232,7 @@ class ShellScenarios:
         leasekit.add(JOB)
         with self.receiver.withhold_replies() as withheld:
             a = self.start_and_wait_for(withheld)
-            a.kill()
+            a.kill_with_watchdog()
             self.take_over(is_unknown=True)
         self.assert_exits(a, -SIGKILL)
         self.assertEqual(self.read_status()[JOB]["state"], "waiting")

@@ -94,7 +94,7 @@ class RowSecurityTest(PostgresMixin, HoldTestCase):
     def test_role_that_can_only_read_sees_the_status_but_changes_nothing(self):
         self.secure("leases_queue", "FOR SELECT USING (true)")
         self.assertEqual(status(db=self.restricted).counts["waiting"], 1)
-        self.assert_refused(partial(work, succeed), retry)
+        self.assert_refused(partial(work, succeed), partial(retry, all=True))
 
     def test_role_that_cannot_delete_does_not_forget_in_part(self):
         self.secure("leases_queue", "FOR SELECT USING (true)", "FOR UPDATE USING (true)")
