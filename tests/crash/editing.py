@@ -51,30 +51,34 @@ PROJECT: Final = Path(__file__).resolve().parents[2]
 # Every run pauses between the last comparison and the exchange. Otherwise other writers hit that
 # window so rarely that a broken variant can finish without a loss.
 EDIT_PROGRAM: Final = """
+import os
 import sys
 import time
 
 from leasekit.__main__ import main
-from leasekit.files import swap
+from leasekit.files import edit, swap
 
 broken = sys.argv.pop(1)
-real_exchange = swap.exchange
+real_exchange, real_digest = swap.exchange, swap.file_digest
 delay_seconds = 0.03
+digests = []
+
+def remembered_digest(*arguments, **options):
+    if not (broken and delay_seconds == 0):  # a control does not look at the replaced file
+        digests.append(real_digest(*arguments, **options))
+    return digests[-1]
 
 def delayed_exchange(*paths):
     global delay_seconds
     time.sleep(delay_seconds)
     delay_seconds = 0  # do not delay the second exchange, which undoes the first
-    exchanged = real_exchange(*paths)
-    if broken == "look":
-        return False  # the caller then assumes that there is no old file to check
-    return exchanged
+    if broken == "swap":
+        os.replace(*paths)
+        return True
+    return real_exchange(*paths)
 
-swap.exchange = delayed_exchange
-if broken == "swap":
-    if not hasattr(swap, "SWAP"):
-        raise AttributeError("cannot override swap.SWAP: it does not exist")
-    swap.SWAP = 99  # an invalid flag, which forces the fallback to a plain rename
+swap.exchange, swap.file_digest = delayed_exchange, remembered_digest
+edit.can_exchange = lambda directory: True  # its own exchange would use up the delay
 sys.exit(main())
 """
 # Each command adds the word $0 and prints it once it is written. $1 is a line number.
