@@ -6,6 +6,7 @@ from contextvars import copy_context
 from unittest import mock
 
 from leasekit import add, add_many, coroutines, hold, status
+from tests.support.platforms import can_symlink
 from tests.support.queues import QueueTestCase
 
 
@@ -14,11 +15,10 @@ class DefaultDatabaseTest(QueueTestCase):
         return str(self.folder / "other.db")
 
     def other_spelling(self):
-        link = self.folder / "link.db"
-        try:
-            link.symlink_to(self.db)
-        except OSError:
+        if not can_symlink():
             self.skipTest("it requires symbolic links")
+        link = self.folder / "link.db"
+        link.symlink_to(self.db)
         return str(link)
 
     def test_call_without_db_gives_the_job_up_at_once(self):
