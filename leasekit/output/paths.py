@@ -17,6 +17,8 @@ INVALID_ON_WINDOWS: Final = (
     r'(?i)[\x00-\x1f<>:"|?*]|[. ]$|^(CON|CONIN\$|CONOUT\$|PRN|AUX|NUL|(COM|LPT)[1-9¹²³]) *(\.|$)'
 )
 
+WAL_MAGIC: Final = b"\x37\x7f\x06\x82", b"\x37\x7f\x06\x83"  # the start of a SQLite WAL
+
 # `pathlib` reduces the two slashes to one. A single letter is a drive of Windows.
 URL_SCHEME: Final = r"([A-Za-z][A-Za-z0-9+.-]+):[/\\]"
 
@@ -75,10 +77,18 @@ def check_directory(directory: str) -> None:
 def describe_wal(*paths: str | os.PathLike[str]) -> str:
     """Return an error's text if one of the files is a SQLite database with commits in its WAL."""
     for path in paths:
-        with suppress(FileNotFoundError):
-            if os.path.getsize(wal := f"{path}-wal"):
-                return (
-                    f"SQLite keeps a part of the database in {wal!r}; close all its connections, "
-                    "or run PRAGMA wal_checkpoint(TRUNCATE)"
-                )
+        if _is_wal(wal := f"{path}-wal"):
+            return (
+                f"SQLite keeps a part of the database in {wal!r}; close all its connections, "
+                "or run PRAGMA wal_checkpoint(TRUNCATE)"
+            )
     return ""
+
+
+def _is_wal(path: str) -> bool:
+    """An unrelated file can have such a name too. SQLite locks no WAL, so closing one is safe."""
+    with suppress(FileNotFoundError):
+        if os.path.isfile(path):
+            with open(path, "rb") as file:
+                return file.read(4) in WAL_MAGIC
+    return False

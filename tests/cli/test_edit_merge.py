@@ -235,7 +235,7 @@ class BeginEndTest(EditCommandTestCase):
 
     def test_copy_or_file_with_a_wal_is_refused(self) -> None:
         for wal in '"$LEASE_OUTPUT-wal"', "plan.md-wal":
-            script = f'echo new > "$LEASE_OUTPUT"; echo rows > {wal}'
+            script = f'echo new > "$LEASE_OUTPUT"; printf "7\\177\\006\\203" > {wal}'
             status, _, stderr = self.run_in_process("edit", "plan.md", "sh", "-c", script)
             self.assertEqual((status, "-wal'; close" in stderr), (125, True))
         (self.folder / "plan.md-wal").rename(self.folder / "mine.md-wal")

@@ -132,12 +132,13 @@ class SiblingTest(HoldTestCase):
 
     def test_file_with_a_wal_is_not_replaced(self):
         file, wal = self.folder / "a.db", self.folder / "a.db-wal"
-        wal.write_text("frames that SQLite would apply to the new file")
+        wal.write_bytes(b"\x37\x7f\x06\x82 and frames that SQLite would apply to the new file")
         with self.assertRaisesRegex(ValueError, "a.db-wal"), hold("a", output=file) as held:
             write_output(held, "new")
-        wal.write_text("")
-        with hold("a", output=file) as held:
-            write_output(held, "new")
+        for text in "", "another job's output":
+            wal.write_text(text)
+            with hold("a", output=file) as held:
+                write_output(held, "new")
 
     def test_files_of_the_file_system_itself_do_not_count(self):
         with hold("a", output=self.folder / "a.md") as held:
