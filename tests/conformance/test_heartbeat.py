@@ -469,8 +469,9 @@ class TableArgumentTest(DatabaseTest):
     def test_clock_in_another_unit_is_an_error_once_a_renewal_is_missed(self):
         seconds = 1_800_000_000
         lease = self.leases.claim("s", "A", now=seconds * 1000, ttl=30_000)
-        with heartbeat(self.leases, lease, ttl=30_000, clock=lambda: seconds):
-            pass
+        with mock.patch("leases.FIRST_SLEEP_SECONDS", TIMEOUT_SECONDS):  # the block ends first
+            with heartbeat(self.leases, lease, ttl=30_000, clock=lambda: seconds):
+                pass
         with self.assertRaisesRegex(ValueError, f"clock returned {seconds}"):
             with heartbeat(self.leases, lease, ttl=3, clock=lambda: seconds) as beat:
                 self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
