@@ -12,7 +12,8 @@ from contextlib import (
     AsyncExitStack,
     ExitStack,
 )
-from typing import Any, TypeVar
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from leasekit.backends.base import Session, clock
 from leasekit.backends.retry import DATABASE_ERRORS
@@ -25,9 +26,12 @@ from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.client import loss_error
-from leasekit.worker import django_connections, exits, sqlalchemy_transactions
+from leasekit.worker import django_connections, exits
 from leasekit.worker.handlers import check_has_run
 from leases import suppress_errors
+
+if TYPE_CHECKING:  # it imports SQLAlchemy
+    from leasekit.worker.sqlalchemy_transactions import Transactions
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]
@@ -117,6 +121,16 @@ def _admit_handler(held: Held, stack: ExitStack | AsyncExitStack) -> None:
         raise error
 
 
+def _watch_sqlalchemy() -> Transactions | None:
+    """Track an attempt's transactions, if the program uses a SQLAlchemy that has the events."""
+    # Unlike `sys.modules`, `import_module` waits if another thread is still importing it.
+    if not sys.modules.get("sqlalchemy") or import_module("sqlalchemy").__version__ < "1.4":
+        return None
+    from leasekit.worker.sqlalchemy_transactions import Transactions
+
+    return Transactions()
+
+
 def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
     """Return a function that calls the handler of a job's queue, inside the hook."""
     _check_hook(around)
@@ -151,7 +165,7 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
     def run(held: Held) -> object:
         enter_work(held)  # each handler has its own context
         connections.prepare()
-        transactions, has_failed = sqlalchemy_transactions.watch_attempt(), True
+        transactions, has_failed = _watch_sqlalchemy(), True
         try:
             value = call_handler(held) if around is None else call_in_hook(held, around)
             has_failed = bool(transactions and gate_of(held).find_failure())
@@ -199,7 +213,7 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
     async def run(held: Held) -> object:
         enter_work(held)
         await connections.prepare()
-        transactions, has_failed = sqlalchemy_transactions.watch_attempt(), True
+        transactions, has_failed = _watch_sqlalchemy(), True
         try:
             value = await (call_handler(held) if around is None else call_in_hook(held, around))
             has_failed = bool(transactions and gate_of(held).find_failure())

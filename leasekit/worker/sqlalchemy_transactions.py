@@ -3,7 +3,8 @@
 SQLAlchemy's events show which sessions and connections an attempt uses. A transaction is left alone
 if it had writes before that, or if another thread or a running task has used it since.
 
-This module does not import SQLAlchemy. A program that has not imported it has no such transactions.
+Importing this module imports SQLAlchemy and adds the listeners. SQLAlchemy cannot add them from
+several threads, or while one uses them, and an import runs once while the other threads wait.
 """
 
 from __future__ import annotations
@@ -12,7 +13,6 @@ import sys
 import threading
 from contextlib import closing
 from contextvars import ContextVar
-from functools import cache
 from importlib import import_module
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
@@ -34,10 +34,9 @@ class _Transaction:
 
 
 class Transactions:
-    """The sessions and connections that one attempt has used."""
+    """The sessions and connections that the attempt in the creator's context has used."""
 
     def __init__(self) -> None:
-        _listen()
         self.thread_id: int | None = threading.get_ident()  # None once the attempt has ended
         self.targets: WeakSet[Any] = WeakSet()
         _current.set(self)
@@ -79,11 +78,6 @@ class Transactions:
         return transaction.user is self and not transaction.is_shared and are_done
 
 
-def watch_attempt() -> Transactions | None:
-    """Start an attempt in the current context, if the program uses SQLAlchemy."""
-    return Transactions() if "sqlalchemy" in sys.modules else None
-
-
 _current: Final[ContextVar[Transactions | None]] = ContextVar("transactions", default=None)
 _transactions: Final[WeakKeyDictionary[Any, _Transaction]] = WeakKeyDictionary()
 
@@ -121,7 +115,6 @@ def _has_writes(target: Any, transaction: _Transaction) -> bool:
     return bool(transaction.has_writes)
 
 
-@cache
 def _listen() -> None:
     def on_begin(target: Any) -> None:
         _transactions[target] = _Transaction(is_standalone=bool(_find_user()), has_writes=False)
@@ -157,3 +150,6 @@ def _listen() -> None:
 
 def _is_connection(target: object) -> bool:
     return isinstance(target, sys.modules["sqlalchemy.engine"].Connection)
+
+
+_listen()

@@ -4,6 +4,7 @@ python3 -m unittest tests.integration.drivers.test_sqlalchemy_worker
 """
 
 import asyncio
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from unittest import mock
@@ -19,6 +20,7 @@ from leasekit.sql.statements import COUNT_WRITES
 from leasekit.worker import sqlalchemy_transactions
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
+from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS
 
 READ = text("SELECT count(*) FROM item")
@@ -231,3 +233,43 @@ class PostgresTest(PostgresApplicationMixin, SQLiteTest):
             with mock.patch.dict(COUNT_WRITES, postgresql="SELECT 1 / 0"):
                 self.assertRaises(DivisionByZero, held.effect, "first", self.fail)
             self.assertEqual(held.effect("second", lambda key: 1), 1)
+
+
+class StartupTest(CommandTest):
+    """A process starts to watch SQLAlchemy once, and no job fails because of that."""
+
+    def run_worker(self, setup, handler="time.sleep(0.003)"):
+        """Run jobs on four threads of a new process, and return what it prints."""
+        source = (
+            f"import time, leasekit\n{setup}\ndef handler(held):\n    {handler}\n"
+            "leasekit.add(*map(str, range(100)))\n"
+            "print(leasekit.work(handler, attempts=1, concurrency=4))"
+        )
+        status, output, errors = self.leases(program=(sys.executable, "-c", source))
+        self.assertEqual((status, errors), (0, ""))
+        return output
+
+    def test_first_jobs_wait_until_one_of_them_has_added_the_listeners(self):
+        setup = """
+import sqlalchemy.orm
+events, listen = [], sqlalchemy.event.listen
+def listen_slowly(target, name, function):
+    assert name not in events, f"{name} has a listener already"
+    events.append(name)
+    time.sleep(0.02)
+    listen(target, name, function)
+sqlalchemy.event.listen = listen_slowly
+"""
+        self.assertEqual(self.run_worker(setup, "assert 'do_orm_execute' in events"), "[]\n")
+
+    def test_handler_can_import_sqlalchemy_while_other_jobs_start(self):
+        handler = "time.sleep(0.003)\n    if held.name == '0': import sqlalchemy.orm"
+        self.assertEqual(self.run_worker("", handler), "[]\n")
+
+    def test_release_without_the_events_is_left_alone(self):
+        setup = """
+import sqlalchemy.orm
+sqlalchemy.__version__ = "1.3.24"
+del sqlalchemy.event.listen
+"""
+        self.assertEqual(self.run_worker(setup), "[]\n")
