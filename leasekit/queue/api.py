@@ -426,7 +426,8 @@ def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
                     raise _unresolved_error("forget", name)
                 raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
             count += 1
-        count += 0 if before is None else _forget_completed(store, before)
+        if before is not None:
+            count += _forget_completed(store, before)
         with suppress(*DATABASE_ERRORS):  # the names are forgotten, and workers prune too
             prune_expired(store.session)
     finally:
