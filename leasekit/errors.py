@@ -16,7 +16,7 @@ if TYPE_CHECKING:  # slow to import
 
 MAX_DELAY_SECONDS: Final = 100 * 366 * 86400  # of a job
 CONFLICT_PREFIX: Final = "conflicting argument"  # lets `leases status` recognize a ToolConflict
-DEPARTURE_PREFIX: Final = "replay required"  # likewise, for a stop by `Held.require_replay`
+DEPARTURE_PREFIX: Final = "replay required"  # likewise, for a stop by the replay rule
 FINAL_ATTRIBUTE: Final = "_leases_is_final"  # of an exception
 
 _Error = TypeVar("_Error", bound=Exception)

@@ -3,7 +3,7 @@
 holder           one holder's state, and the hooks that its effects call
 recording        gives each request its step
 reply_order      delivers replayed replies in their original order
-departures       notices an attempt that skips a reply on which an earlier one has acted
+departures       keeps an answer from approving a reply that nobody has seen
 task_positions   keeps a replayed step from shifting a task's interrupts and subgraphs
 turn_steps       passes an interrupted task's steps to the job that resumes it
 """

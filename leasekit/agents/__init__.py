@@ -13,6 +13,7 @@ These names find the running job through the context, so concurrent jobs can sha
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable
 from functools import partial
 from types import ModuleType
@@ -21,6 +22,8 @@ from typing import Any, TypeVar, overload
 from leasekit.agents.clients import new_client
 from leasekit.agents.matching import check_options
 from leasekit.events.logger import get_logger
+from leasekit.gate.calls import ActiveCall
+from leasekit.gate.write_gate import WriteGate, running_gates
 from leasekit.holds.held import Held, enclosing_work, gate_of
 from leasekit.tools import wrapper
 
@@ -43,18 +46,29 @@ def current() -> Held:
         RuntimeError: There is no such job or hold. The error is also logged, because a framework
             can pass it to its model.
     """
-    return _find_work("leasekit.agents.current")
-
-
-def _find_work(caller: str) -> Held:
     if work := enclosing_work.get():
         return work[-1]
+    raise _report_missing_work("leasekit.agents.current")
+
+
+def _find_gate(tool: str) -> WriteGate:
+    """A framework can call a tool on a thread without the context, and hide its exception."""
+    if work := enclosing_work.get():
+        return gate_of(work[-1])
+    error = _report_missing_work(f"the tool {tool}")
+    gates = [each for each in running_gates.copy() if each.pid == os.getpid()]
+    if len(gates) == 1:
+        ActiveCall(gates[0].calls, tool).decide(error)
+    raise error
+
+
+def _report_missing_work(caller: str) -> RuntimeError:
     error = RuntimeError(
         f"{caller} was called outside a job or a hold with once=True; on a thread of your own, "
         "submit contextvars.copy_context().run, and in a test, use leasekit.testing.run_job"
     )
     get_logger().error("%s", error)
-    raise error
+    return error
 
 
 @overload
@@ -93,8 +107,9 @@ def tool(
     """Return a decorator like that of `Held.tool`, for a function that any job can call.
 
     Each call belongs to the work that `current` returns. Outside any, it raises and logs the same
-    `RuntimeError`, and the function is not called. If one job calls two different functions of the
-    same name, a `ValueError` fails the attempt even if it is caught.
+    `RuntimeError`, and the function is not called. If the process is running exactly one attempt,
+    that error fails it, even if it is caught. So does the `ValueError` for a job that calls two
+    different functions of the same name.
 
     Args:
         once_per: The parameters whose values tell one intended call from another.
@@ -113,9 +128,7 @@ def tool(
         ValueError: An option names a parameter that the function lacks.
     """
     options = wrapper.check_tool_options(once_per, ignore, key, refusals, check, repeat)
-    return partial(
-        wrapper.make_shared_tool, lambda name: gate_of(_find_work(f"the tool {name}")), options
-    )
+    return partial(wrapper.make_shared_tool, _find_gate, options)
 
 
 def http_client(

@@ -47,17 +47,24 @@ class Conversations:
     def __init__(self) -> None:
         self._requests: dict[str, int] = {}  # the tick of the latest one with each history
         self._first_replies: dict[str, int] = {}  # by the keys of each reply in the conversation
+        self._openings: dict[object, int] = {}  # the tick of the first reply to each
 
     def note_request(self, request: ParsedRequest, *, is_retry: bool) -> None:
         """Note a request. An SDK's own retry continues a call that has begun earlier."""
         if not (is_retry and request.history in self._requests):
             self._requests[request.history] = next(ticks)
 
-    def note_reply(self, request: ParsedRequest, keys: Iterable[str]) -> None:
+    def note_reply(self, request: ParsedRequest, place: Place, keys: Iterable[str]) -> None:
         """Note a reply, with the keys by which a later request can continue it."""
         tick = self.find_first_reply(request) if request.latest_outputs else next(ticks)
         for key in filter(None, keys):
             self._first_replies.setdefault(key, tick)
+        if request.find_opening() == request.history:
+            self._openings.setdefault((request.outline, *place.enclosing), next(ticks))
+
+    def find_equal_opening(self, request: ParsedRequest, place: Place) -> int:
+        """Return when an equal request in the same steps has opened a run, or 0 if none has."""
+        return self._openings.get((request.outline, *place.enclosing), 0)
 
     def find_opening(self, request: ParsedRequest) -> int:
         """Return when the run of a request began, with the user's latest text."""

@@ -13,7 +13,7 @@ from leasekit.backends.base import Parameters, Row, Session, Transaction, worker
 from leasekit.effects import stored_format, transitions
 from leasekit.effects.compare_and_swap import expect_step, swap_step, to_parameters
 from leasekit.effects.step_order import StepOrder
-from leasekit.effects.stored_format import UNKNOWN_BINDING, BoundStep, Refusal, digest
+from leasekit.effects.stored_format import UNKNOWN_BINDING, Act, BoundStep, Refusal, digest
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
 from leasekit.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
@@ -71,10 +71,10 @@ def note_conflict(session: Session, call: Call) -> None:
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
-def note_departure(session: Session, caller: Caller, skipped: Sequence[str]) -> None:
-    """Try to store, with the last of some steps, that the caller has skipped them."""
-    digests = [digest(step) for step in skipped]
-    transition = partial(transitions.note_departure, caller=caller, skipped=digests)
+def note_departure(session: Session, caller: Caller, skipped: Sequence[str], last: Act) -> None:
+    """Try to store, with the last of some acts, that the caller has skipped them."""
+    act = last._replace(skipped=[digest(step) for step in skipped])
+    transition = partial(transitions.note_departure, caller=caller, act=act)
     update_step(session, caller.name, skipped[-1], transition, caller)
 
 
@@ -87,6 +87,12 @@ def clear_departure(session: Session, caller: Caller, step: str) -> None:
 def detach_act(session: Session, caller: Caller, step: str) -> None:
     """Try to store that no enclosing call stands for an act."""
     update_step(session, caller.name, step, partial(transitions.detach_act, caller=caller), caller)
+
+
+def note_operation(session: Session, caller: Caller, step: str) -> None:
+    """Store that a step's function calls `record_once`. Raise LeaseLost for a stale caller."""
+    transition = partial(transitions.note_operation, caller=caller)
+    update_step(session, caller.name, step, transition, caller)
 
 
 def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> None:

@@ -153,3 +153,11 @@ GET_OUTCOME: Final = f"""
 AND (epoch, worker) = {_latest(_IS_START, "epoch, worker")} {_NEWEST_FIRST} LIMIT 1
 """
 LIST_RECENT: Final = f"{_SELECT_CURRENT} {_NEWEST_FIRST} LIMIT {SHOWN_EVENTS}"
+
+# ---- The starts and the ends of one name's calls
+
+LIST_CALLS: Final = f"""
+SELECT epoch, kind, detail FROM leases_event
+WHERE {_HAS_NAME} AND kind IN ('effect_started', 'effect_done', 'effect_cleared')
+ORDER BY {_ORDER_KEY}
+"""

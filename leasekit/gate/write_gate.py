@@ -27,6 +27,9 @@ WorkKind = Literal["job", "once", "recurring"]
 WriteCounts = dict[Any, tuple[Any, int]]  # by transaction: its rows, and its unflushed changes
 _Result = TypeVar("_Result")
 
+# Of the jobs and the holds with `once` whose code is running, except for those inside another.
+running_gates: Final[dict[WriteGate, None]] = {}
+
 
 class WriteCounter(Protocol):
     """The fenced transactions that a call's function can write in."""
@@ -55,6 +58,8 @@ class WriteGate:
         call_checks: Each can decide the work before a call starts, and then returns the decision.
         prepare_end_checks: Reads what those checks need, if the work can still succeed. It gets
             the `is_async` of `finish`.
+        find_departure: Returns the error of the replay rule, if that has held back a call which
+            still lacks an earlier attempt's steps.
         failure_watchers: Each gets the exception with which the user's code ends, if there is one.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the worker or the hold must store before it records how the work ended.
@@ -85,6 +90,7 @@ class WriteGate:
         self.end_checks: dict[object, EndCheck] = {}
         self.call_checks: dict[object, EndCheck] = {}
         self.prepare_end_checks: Callable[[bool], Awaitable[None]] | None = None
+        self.find_departure: EndCheck = lambda: None
         self.failure_watchers: list[Callable[[BaseException], None]] = []
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = backlog
@@ -134,6 +140,7 @@ class WriteGate:
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
         self.calls.close(Phase.ENDED)
+        running_gates.pop(self, None)
         self.calls.shared_tools.clear()  # they refer to this object, as does the next
         self.prepare_end_checks = None
         checks, self.end_checks = self.end_checks.copy(), {}

@@ -85,7 +85,8 @@ class UserCodeRun:
     def expire(self) -> None:
         """Cancel the work because `limit` has passed, unless it no longer applies."""
         if self._limit_at < math.inf:
-            self._cancellation.cancel(new_limit_error(self.describe_timeout()))
+            departure = self._gate.find_departure() if self._gate else None
+            self._cancellation.cancel(departure or new_limit_error(self.describe_timeout()))
 
     def describe_timeout(self) -> str:
         """Return the reason for a run that has exceeded its limit."""

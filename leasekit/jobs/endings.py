@@ -54,6 +54,7 @@ RULES: Final = {
     VerdictKind.LOCKED: _REQUEUE_LATER,
     VerdictKind.OUTPUT_LOST: _REQUEUE_LATER,
     VerdictKind.STOPPED: Rule("open", "requeued"),
+    VerdictKind.STOPPED_OFF_PATH: Rule("open", "requeued"),
     VerdictKind.LOOP_BLOCKED: _REQUEUE_LATER,
     VerdictKind.OUTPUT_TAKEN: _REQUEUE_LATER._replace(prefix=f"{OUTPUT_TAKEN_DETAIL}: "),
     VerdictKind.SETUP_FAILED: _REQUEUE_LATER._replace(prefix="cannot set up the output: "),
@@ -207,8 +208,8 @@ def apply_rule(
 
 def _reason_after(job: JobRecord, verdict: Verdict) -> Reason:
     """Return the reason to store. Most requeues keep that of the latest failure."""
-    is_wait = verdict.kind in (VerdictKind.TIMED_OUT_IN_OUTAGE, *LOCK_WAITS)
-    if RULES[verdict.kind].event != "requeued" or is_wait:
+    waits = VerdictKind.TIMED_OUT_IN_OUTAGE, VerdictKind.STOPPED_OFF_PATH, *LOCK_WAITS
+    if RULES[verdict.kind].event != "requeued" or verdict.kind in waits:
         return decode_reason(verdict.reason)
     has_waited = job.reason.kind in (ReasonKind.HELD_UP, ReasonKind.BLOCKED)
     return NO_REASON if has_waited and verdict.kind is VerdictKind.POSTPONED else job.reason

@@ -31,6 +31,7 @@ class VerdictKind(Enum):
     LOCKED = auto()  # the same, but the job itself may have the lock
     OUTPUT_LOST = auto()  # another worker took over the output file
     STOPPED = auto()  # the worker is stopping
+    STOPPED_OFF_PATH = auto()  # likewise, while the replay rule was holding back a call
 
     # The handler did not start.
     LOOP_BLOCKED = auto()

@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any, Final
 
 from leasekit import langgraph_internals as internals
-from leasekit.agent_replay.holder import replay_of
 from leasekit.backends.base import Parameters
 from leasekit.effects import protocol
 from leasekit.effects.step_call import StepCall
@@ -22,18 +21,13 @@ from leasekit.langgraph.thread_lease import ThreadLease
 from leasekit.langgraph.turn_handover import Stop, TurnHandover
 from leasekit.langgraph.turn_table import State, TurnRow
 from leasekit.langgraph.turn_writes import TURN_KEY, PreparedWrite, TurnWrites
-from leasekit.langgraph_internals import INTERRUPT, Run
+from leasekit.langgraph_internals import Run
 from leasekit.sql.adapters.base import Adapter
 from leases import raise_if_interrupt
 
 TOKENS_WARNING: Final = (
     "the turn on %r continues from a checkpoint, so its stream lacks the tokens of the nodes that "
     "have finished; take the reply from the graph's state"
-)
-HIDDEN_RETRY: Final = (
-    "a node with a RetryPolicy has repeated a model's request and then called interrupt; on this "
-    "release of LangGraph, the answer could approve a reply that nobody has seen, so upgrade "
-    "LangGraph, or call interrupt in a node of its own"
 )
 CHANGED_INTERNALS: Final = (
     "this release of LangGraph has unexpected internals, so a turn cannot see its runs; upgrade "
@@ -175,13 +169,6 @@ class TurnProgress:
         collect = partial(self._handover.collect, run, is_answer_rejected=is_rejected)
         self._handover.stored = await protocol.run_with_retries(self._driver, collect)
         await self._set_state("stopped")
-
-    def check_question(self, config: Any, writes: Any, task_id: str, task_path: str = "") -> None:
-        """Refuse a `put_writes` with a question whose answer could apply to another reply."""
-        recording = replay_of(self._gate).recording
-        if INTERRUPT in dict(writes) and recording.may_have_replaced_reply(task_id):
-            self._gate.calls.decide(error := RuntimeError(HIDDEN_RETRY))
-            raise error
 
     async def store(self, adapter: Adapter, write: PreparedWrite) -> None:
         """Update the row, in the transaction of a write."""

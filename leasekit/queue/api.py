@@ -343,7 +343,7 @@ def resolve(
         accept: After a `ToolConflict` or a conflict of a model's request, replay the step's
             recorded result whatever the arguments are. No call is repeated, so the new arguments
             never take effect. For a step that is *owed*, which means that the work must still call
-            it, let the work finish without that call. For one that `Held.require_replay` has found
+            it, let the work finish without that call. For one that the replay rule has found
             skipped, let the work take its new path, whose calls then take effect in addition to the
             skipped ones.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.

@@ -57,8 +57,8 @@ class StepStatus(_StepFields):
         discardable: Whether it is one of the latest three replies, and no call of a tool or an
             effect can be based on it, so that `resolve` accepts `again` while the work is not
             running or done.
-        skipped: Whether the latest attempt has skipped it although `Held.require_replay` requires
-            it, and `resolve` has not accepted that. Of several such steps, only the last is marked.
+        skipped: Whether the latest attempt has skipped it although the replay rule requires it,
+            and `resolve` has not accepted that. Of several such steps, only the last is marked.
     """
 
     conflict: bool = False

@@ -177,6 +177,8 @@ def record_once(connection: object, held: Held, step: str) -> bool:
     Raises:
         ValueError: The step was already used in this attempt and no fenced transaction has rolled
             back since, `fence` was not called, or the hold does not have `once=True`.
+        GiveUp: The step is new, and this attempt has skipped an earlier one's; see
+            `Held.require_replay`.
     """
     return run_synchronously(protocol.record_once(adapt(connection, is_async=False), held, step))
 

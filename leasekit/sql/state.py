@@ -44,6 +44,7 @@ class HolderState:
         lock_ids: PostgreSQL's ID of the latest transaction that got the lock on each connection.
         scope: Determines the operation IDs. The first `record_once` call reads it.
         used_steps: Each database and step of `record_once` since the work could have started again.
+        read_databases: Those whose earlier steps of `record_once` the replay rule has got.
         step_watchers: By thread, what each turn does before `record_once` records a step.
         thread_ids: The LangGraph threads on which the holder is having a turn, or has had one.
     """
@@ -57,6 +58,7 @@ class HolderState:
     lock_ids: dict[int, int] = field(default_factory=dict)
     scope: OperationScope | None = None
     used_steps: set[tuple[Hashable, str]] = field(default_factory=set)
+    read_databases: set[Hashable] = field(default_factory=set)
     step_watchers: dict[str, Callable[[str], None]] = field(default_factory=dict)
     thread_ids: set[str] = field(default_factory=set)
 

@@ -25,6 +25,7 @@ CREATE TABLE IF NOT EXISTS leases_operation (
     step TEXT NOT NULL,
     recorded_at BIGINT NOT NULL
 )""",
+    "CREATE INDEX IF NOT EXISTS leases_operation_name ON leases_operation (name)",
 )
 """The statements that `create_tables` runs, as a tuple of strings, for your own migrations.
 
@@ -68,7 +69,7 @@ def create_on_postgres(**ddl_by_table: str) -> str:
 
 CREATE_TABLES: Final[Mapping[str, tuple[str, ...]]] = {
     "sqlite": DDL,
-    "postgresql": (create_on_postgres(leases_fence=DDL[0], leases_operation=DDL[1]),),
+    "postgresql": (create_on_postgres(leases_fence=DDL[0], leases_operation="; ".join(DDL[1:])),),
 }
 
 # ---- `fence` and `record_once`
@@ -160,6 +161,11 @@ INSERT_OPERATION: Final[Mapping[str, str]] = {
     "sqlite": _INSERT_OPERATION + "RETURNING NULL",
     "postgresql": _INSERT_OPERATION + "RETURNING txid_current()",
 }
+LIST_OPERATIONS: Final = """
+SELECT step FROM leases_operation
+WHERE name = {name} AND generation = {generation} AND installation = {installation}
+"""
+TURN_PREFIX: Final = "turn of "  # of the step that a turn records
 
 # ---- `prune`. The caller appends a parenthesized list to the statements that end in IN.
 

@@ -103,10 +103,13 @@ def check_replay(
 ) -> None:
     """Run a handler to its end, discard that success, and check that a retry only replays.
 
-    This finds a step or a prompt that differs between attempts, even with a scripted model. Both
-    attempts run as in `run_job`, with a temporary database. `Held.require_replay`, if the handler
-    calls it, waits for at most a second, and also makes the retry fail if it skips a call of a
-    tool or an effect without `repeat`.
+    This finds a step or a prompt that differs between attempts, even with a scripted model. All
+    attempts run as in `run_job`, with a temporary database. The replay rule waits for at most a
+    second.
+
+    To find a loop that skips or reorders its items, the function also ends an attempt between two
+    calls that act, and starts the handler again, as it does after `Retry`. That happens up to ten
+    times. Each call still acts once.
 
     The retry runs nothing inside a saved LangGraph node or a recorded call. Therefore test a graph
     without its saver, and a sub-agent directly.
@@ -118,9 +121,9 @@ def check_replay(
         payload: The job's input.
 
     Raises:
-        Violation: The retry failed, or recorded a new call or a model's new reply. The message
+        Violation: A retry failed, or recorded a new call or a model's new reply. The message
             names the JSON paths in which the first changed request differs, without their values.
-        Exception: Why the first attempt failed, as in `run_job`.
+        Exception: Why an attempt failed before the handler had reached its end, as in `run_job`.
     """
     __tracebackhide__ = True  # for pytest
     then = handler if then is None else then
@@ -216,7 +219,8 @@ def explore(
             the state by raising an exception or by returning `False`.
         expect: `Retry` or `GiveUp`, if the job should end in that exception. Such an ending then
             takes the place of "done" in every rule.
-        timeout: Seconds after which a worker counts as hung.
+        timeout: Seconds after which a worker counts as hung. The replay rule waits for at most a
+            tenth of that.
 
     Returns:
         A `Summary`. The function also issues a `UserWarning` if two undisturbed runs differ, if the

@@ -119,7 +119,7 @@ def _explore(subject: Subject) -> Summary | str:
             _show_progress(f"explore: schedule {len(runs) + 1} of {len(FAULTS) * len(points)}")
             with new_schedule(subject) as schedule:
                 runs.append(schedule.run_with_fault(fault, point, reference.finished.seconds))
-            if runs[-1].problem:  # each further hang would take as long
+            if runs[-1].problem or report.has_departed(runs[-1]):  # each would take as long
                 return report.describe_failure(runs[-1], runs)
     planned_count = len(runs) + len(FAULTS) * reference.trace().omitted_count
     runs = [run for run in runs if run.stack]

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Final
 
+from leasekit.errors import DEPARTURE_PREFIX
 from leasekit.events.reader import Event
 from leasekit.testing.schedule import Action, Run
 from leasekit.testing.tracing import Location, format_traceback
@@ -116,8 +117,13 @@ def describe_failure(run: Run, runs: Sequence[Run] = ()) -> str:
         place,
         _timeline(run),
         "" if run.problem else run.finished.error,
-        UNFINISHED_REMEDY if has_fault else UNDISTURBED_ADVICE,
+        "" if has_departed(run) else UNFINISHED_REMEDY if has_fault else UNDISTURBED_ADVICE,
     )
+
+
+def has_departed(run: Run) -> bool:
+    """Return whether the replay rule has given the job up. Its error has the remedy."""
+    return run.job_state == "given up" and DEPARTURE_PREFIX in run.finished.error
 
 
 def shorten(text: str, start: int = 0, length: int = MAX_STATE_LENGTH) -> str:

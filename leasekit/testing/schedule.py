@@ -154,7 +154,8 @@ class Schedule:
         self._directory = os.getcwd()
         self._group = group
         settings = attempt_settings(subject.output, db)
-        self._task = Task(subject.handler, subject.name, settings, subject.expect)
+        max_wait_seconds = subject.timeout_seconds / 10
+        self._task = Task(subject.handler, subject.name, settings, subject.expect, max_wait_seconds)
         self._run = Run(expect=subject.expect)
         self._a_pid = 0
         self._event_count = 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,8 +15,9 @@ from typing import Any, Final, NamedTuple
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import RetryPolicy
+from leasekit.effects.steps import steps_of
 from leasekit.events.model import NewEvent
-from leasekit.holds.held import Held
+from leasekit.holds.held import Held, gate_of
 from leasekit.jobs import sql
 from leasekit.jobs.claims import Claim
 from leasekit.jobs.events import claim_event
@@ -57,17 +59,22 @@ def attempt_settings(output: str | os.PathLike[str] | None, db: DatabaseArgument
 
 
 def run_attempt(
-    handler: Callable[[Held], Any], name: str, settings: WorkerSettings
+    handler: Callable[[Held], Any],
+    name: str,
+    settings: WorkerSettings,
+    max_wait_seconds: float = math.inf,  # of the replay rule
 ) -> AttemptResult:
     """Claim the job `name`, even if it is not due, and run `handler` as `work` does."""
     errors = _ErrorCollector()
     worker = _SingleAttemptWorker(name, settings, errors)
 
     def call(held: Held) -> object:
+        steps_of(gate_of(held)).max_wait_seconds = max_wait_seconds
         with errors.watching():
             return combine({held.queue: handler}, None)(held)
 
     async def call_async(held: Held) -> object:
+        steps_of(gate_of(held)).max_wait_seconds = max_wait_seconds
         with errors.watching():
             return await combine_async({held.queue: handler}, None)(held)
 

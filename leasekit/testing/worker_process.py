@@ -28,6 +28,7 @@ class Task(NamedTuple):
     name: str
     settings: WorkerSettings
     expect: type[Exception] | None  # ends the attempts, like a success
+    max_wait_seconds: float  # of the replay rule
     user_code: UserCode | None = None  # None if the worker is not traced
     target: Point | None = None
     is_quiet: bool = True
@@ -67,7 +68,9 @@ def run_worker(task: Task, pipe: Connection) -> None:
     with redirect_events(lambda event: None):
         for _ in range(MAX_ATTEMPTS):
             try:
-                has_run, latest_error = run_attempt(handler, task.name, task.settings)
+                has_run, latest_error = run_attempt(
+                    handler, task.name, task.settings, task.max_wait_seconds
+                )
             except BaseException as stopping_error:  # such as that of `pytest.fail`
                 error = stopping_error
                 break

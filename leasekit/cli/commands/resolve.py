@@ -139,7 +139,7 @@ def _parse(argv: Sequence[str]) -> ResolveOptions:
         help="after a tool's conflict, replay the step's recorded result whatever the arguments "
         "are; no call is repeated, so the new arguments never take effect; for a step that is "
         "owed, let the work finish without its call; for a model's conflict, replay its reply, or "
-        "do without it if the work has taken another path; for a step that require_replay has "
+        "do without it if the work has taken another path; for a step that the replay rule has "
         "found skipped, let the new calls act in addition to it",
     )
     parser.add_argument(

@@ -29,6 +29,10 @@ OWED_ADVICE: Final = {
 ACCEPT_DEPARTURE_ADVICE: Final = (
     "or accept the new path, whose calls then act in addition to the skipped ones"
 )
+SKIPPING_ADVICE: Final = (
+    "if the work skips or reorders steps on purpose, add held.allow_skipping() or "
+    "`leases effect --allow-skipping`, and run it again; that would repeat a generated step"
+)
 MAX_VALUE_LINES: Final = 3  # of a payload or result on a terminal
 MAX_SETTLED_STEPS: Final = 10  # on a terminal
 
@@ -143,6 +147,7 @@ def _list_repairs(
     can_retry = job.state in ("given up", "cancelled") and not job.effects
     skipped = next((step for step in details.steps if step.skipped), None)
     if skipped and (job.queue is None or job.state in ("given up", "cancelled", "unknown")):
+        yield SKIPPING_ADVICE, []
         yield _suggest_after_departure(job, details, skipped, db)
         can_retry = False  # not before the path is restored
     has_tool_conflict = any(step.conflict and not step.reply for step in details.steps)
