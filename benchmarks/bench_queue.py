@@ -22,7 +22,7 @@ parts (default: all):
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
   effects        time for a job with many effects, relative to one with a tenth as many
-  replay         a retry under `require_replay` with many acts, relative to a tenth as many
+  replay         a retry with many acts, relative to a tenth as many
   replies        recording a model's reply relative to a plain effect, and many replies to few
   history        throughput with history relative to throughput without it
   log            time to look up one name, in a large history relative to a small one

@@ -97,7 +97,7 @@ def measure_effects(settings: QueueSettings) -> None:
 
 
 def measure_replay(settings: QueueSettings) -> None:
-    """Do the same for a retry under `require_replay`, which replays half of them."""
+    """Do the same for a retry, which replays half of them."""
     _compare_effect_counts("replay", "a retry that replays half its effects", _time_retry, settings)
 
 
@@ -131,7 +131,6 @@ def _time_effects(new_database: DatabaseFactory, count: int) -> float:
 
 def _time_retry(new_database: DatabaseFactory, count: int) -> float:
     def handler(held: Held) -> None:
-        held.require_replay()
         for number in range(count):
             if held.epoch == 1 and number == count // 2:
                 raise Retry(after=0)

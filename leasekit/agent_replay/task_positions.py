@@ -70,7 +70,7 @@ class TaskStep:
 
     def __init__(self, call: Call, task: str, positions: Positions, session: SharedSession) -> None:
         self.call, self.task = call, task
-        arguments = call.arguments or Arguments({}, {}, frozenset(), None)
+        arguments = call.arguments or Arguments({}, {}, frozenset())
         self.taker: Taker = call.step, arguments.digest()
         self.counters: list[_Counter] = []  # in the order of COUNTERS
         self.was_called = False  # whether its function has run
