@@ -208,10 +208,11 @@ def apply_rule(
 
 def _reason_after(job: JobRecord, verdict: Verdict) -> Reason:
     """Return the reason to store. Most requeues keep that of the latest failure."""
-    waits = VerdictKind.TIMED_OUT_IN_OUTAGE, VerdictKind.STOPPED_OFF_PATH, *LOCK_WAITS
-    if RULES[verdict.kind].event != "requeued" or verdict.kind in waits:
+    is_wait = verdict.kind in (VerdictKind.TIMED_OUT_IN_OUTAGE, *LOCK_WAITS)
+    has_waited = job.reason.kind in (ReasonKind.HELD_UP, ReasonKind.BLOCKED)  # which is counted
+    is_off_path = verdict.kind is VerdictKind.STOPPED_OFF_PATH and not has_waited
+    if RULES[verdict.kind].event != "requeued" or is_wait or is_off_path:
         return decode_reason(verdict.reason)
-    has_waited = job.reason.kind in (ReasonKind.HELD_UP, ReasonKind.BLOCKED)
     return NO_REASON if has_waited and verdict.kind is VerdictKind.POSTPONED else job.reason
 
 

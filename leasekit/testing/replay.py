@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from leasekit.agent_replay.holder import replay_of
 from leasekit.agent_replay.recording import ComparedRequest
+from leasekit.effects.step_call import StepCall
 from leasekit.effects.steps import steps_of
-from leasekit.errors import CONFLICT_PREFIX, DEPARTURE_PREFIX, Retry
+from leasekit.errors import Retry
 from leasekit.events.exceptions import describe_exception
-from leasekit.gate.calls import ActiveCall
 from leasekit.holds.held import Held, gate_of
 from leasekit.queue.details import Details
 from leasekit.queue.status import status
@@ -25,6 +25,10 @@ MAX_LISTED_STEPS: Final = 10
 REMEDY: Final = (
     "Remedy: use repeat=True to record whatever decides a step or a prompt, such as a time or a "
     "generated ID."
+)
+ENDED_EARLY: Final = (
+    "An attempt was interrupted between two calls, and its retry returned without the second.\n\n"
+    "Remedy: return early only once all the work is done."
 )
 REQUEST_REMEDY: Final = "If that cannot affect the reply, remove it with the client's normalize."
 
@@ -43,84 +47,92 @@ class _Interrupted(Exception):
 def check_retry(first: Handler, then: Handler, name: str, db: str) -> None:
     """Implement `check_replay` for a job that has had no attempt."""
     __tracebackhide__ = True  # for pytest
-    first_requests: Requests = {}
-    for count in range(MAX_INTERRUPTIONS + 1):
-        requests: Requests = {}
-        may_interrupt = count < MAX_INTERRUPTIONS
-        error = _attempt(first, name, db, requests, _SuccessDiscarded(), interrupts=may_interrupt)
-        if error and str(error).startswith((CONFLICT_PREFIX, DEPARTURE_PREFIX)) and count:
-            raise _retry_violation(error, _hint(first_requests, requests)) from error
-        first_requests = requests
-        if not (may_interrupt and isinstance(error, (_Interrupted, Retry))):
-            break
-    if error and not isinstance(error, _SuccessDiscarded):
-        raise error
+    latest = _run_to_end(first, name, db)
     before = _read_steps(name, db)
-    retry_requests: Requests = {}
-    error = _attempt(then, name, db, retry_requests, None, interrupts=False)
-    hint = _hint(first_requests, retry_requests)
-    if error:
-        raise _retry_violation(error, hint) from error
+    retry = _Attempt(then, name, db, interrupts=False, discards_success=False)
+    if retry.error:
+        raise retry.describe_failure(latest) from retry.error
     new = [
         step
         for step, recorded_call in _read_steps(name, db).items()
         if step not in before or recorded_call != before[step]
     ]
     if new:
-        raise Violation(_describe_new_steps(new) + hint)
+        raise Violation(_describe_new_steps(new) + retry.compare_requests(latest))
 
 
-def _hint(first_requests: Requests, retry_requests: Requests) -> str:
-    difference = describe_difference(first_requests, retry_requests)
-    return f"\n\n{difference}\n{REQUEST_REMEDY}" if difference else ""
+def _run_to_end(handler: Handler, name: str, db: str) -> _Attempt:
+    """Make attempts until one would succeed, and return that one."""
+    __tracebackhide__ = True  # for pytest
+    previous = None
+    for count in range(MAX_INTERRUPTIONS + 1):
+        interrupts = count < MAX_INTERRUPTIONS
+        attempt = _Attempt(handler, name, db, interrupts=interrupts, discards_success=True)
+        error = attempt.error or _SuccessDiscarded()
+        if interrupts and isinstance(error, (_Interrupted, Retry)):
+            previous = attempt
+        elif isinstance(error, _SuccessDiscarded):
+            if previous and isinstance(previous.error, _Interrupted) and not attempt.new_acts:
+                raise Violation(ENDED_EARLY)
+            break
+        elif previous and not (attempt.new_acts or isinstance(error, Retry)):
+            raise attempt.describe_failure(previous) from error
+        else:
+            raise error
+    return attempt
 
 
-def _retry_violation(error: BaseException, hint: str) -> Violation:
-    return Violation(f"The retry failed with {describe_exception(error)}{hint}")
+class _Attempt:
+    """Runs a handler once. With `interrupts`, it ends that before its second new act.
 
-
-def _attempt(
-    handler: Handler,
-    name: str,
-    db: str,
-    requests: Requests,
-    ending: Exception | None,
-    *,
-    interrupts: bool,
-) -> BaseException | None:
-    """Fill `requests`, and return why the attempt has failed.
-
-    `ending` replaces its success. With `interrupts`, it ends before its second new act.
+    Attributes:
+        error: Why it has failed.
+        new_acts: The calls that the replay rule has admitted as new.
     """
-    has_acted = False
 
-    def interrupt(call: ActiveCall) -> None:
-        """A call in flight could be left with an unknown outcome."""
-        nonlocal has_acted
-        if has_acted and call.calls.active.keys() <= {call}:
+    def __init__(
+        self, handler: Handler, name: str, db: str, *, interrupts: bool, discards_success: bool
+    ) -> None:
+        self.new_acts: list[StepCall] = []
+        self._interrupts = interrupts
+        self._requests: Requests = {}
+
+        def begin(held: Held) -> Any:
+            steps_of(gate_of(held)).before_new_act = self._before_new_act
+            replay_of(gate_of(held)).recording.observed = self._requests
+            return handler(held)
+
+        def end(held: Held, value: object) -> object:
+            if discards_success:  # in the last check, so that any real failure comes first
+                gate_of(held).end_checks[end] = _SuccessDiscarded
+            return value
+
+        def call(held: Held) -> object:
+            return end(held, begin(held))
+
+        async def call_async(held: Held) -> object:
+            return end(held, await begin(held))
+
+        wrapper = call_async if iscoroutinefunction(handler) else call
+        self.error = run_attempt(wrapper, name, attempt_settings(None, db), MAX_WAIT_SECONDS).error
+
+    def _before_new_act(self, call: Any) -> None:
+        """Another call in flight could be left with an unknown outcome."""
+        has_acted = any(not each.has_refused for each in self.new_acts)
+        if self._interrupts and has_acted and call.calls.active.keys() <= {call}:
             call.decide(error := _Interrupted())
             raise error
-        has_acted = True
+        self.new_acts.append(call)
 
-    def begin(held: Held) -> Any:
-        gate = gate_of(held)
-        if interrupts:
-            steps_of(gate).before_new_act = interrupt
-        replay_of(gate).recording.observed = requests
-        return handler(held)
+    def compare_requests(self, earlier: _Attempt) -> str:
+        """Return a paragraph on the first request that has changed, if one has."""
+        difference = describe_difference(earlier._requests, self._requests)
+        return f"\n\n{difference}\n{REQUEST_REMEDY}" if difference else ""
 
-    def end(held: Held, value: object) -> object:
-        gate_of(held).end_checks[end] = lambda: ending  # the last, so any real failure comes first
-        return value
-
-    def call(held: Held) -> object:
-        return end(held, begin(held))
-
-    async def call_async(held: Held) -> object:
-        return end(held, await begin(held))
-
-    wrapper = call_async if iscoroutinefunction(handler) else call
-    return run_attempt(wrapper, name, attempt_settings(None, db), MAX_WAIT_SECONDS).error
+    def describe_failure(self, earlier: _Attempt) -> Violation:
+        """Return the error for a retry that has failed."""
+        cause = describe_exception(self.error) if self.error else ""
+        return Violation(f"The retry failed with {cause}{self.compare_requests(earlier)}")
 
 
 def _read_steps(name: str, db: str) -> dict[str, int | None]:

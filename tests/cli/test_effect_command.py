@@ -78,7 +78,9 @@ class EffectCommandTest(EffectCommandTestCase):
         script = f"{EFFECT} mail {SEND} && {EFFECT} mail {SEND}"
         for _ in range(2):  # after a call, and after a replay
             self.assertEqual(self.run_once(script)[:2], (2, "receipt\n"))
-        status, _, stderr = self.run_once(f"{EFFECT} nested {EFFECT} nested --repeat {SEND}")
+        status, _, stderr = self.run_once(
+            f"{EFFECT} nested {EFFECT} nested --repeat {SEND}", name="b"
+        )
         self.assertEqual((status, len(self.calls())), (2, 1))
         self.assertIn("already used", stderr)
         self.assertEqual(list(self.folder.glob(".leases-*")), [])

@@ -269,7 +269,7 @@ class _AttemptSearch(EffectSearch):
         if kind is Kind.PROVISIONAL:
             return ledger._replace(counted=counted, phase="running")
 
-        if state == "open" and kind is not Kind.STOPPED:
+        if state == "open" and kind not in (Kind.STOPPED, Kind.STOPPED_OFF_PATH):
             self._observe(AttemptViolation.TIGHT_LOOP, decision.job.due <= db.NOW)
         if own_kind is not Kind.SUCCEEDED and (kind in COUNTED or state != "open"):
             # A wait for a lock has its number before its cause.

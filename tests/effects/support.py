@@ -47,6 +47,7 @@ class EffectTestCase(QueueTestCase):
     def leave_intent(self, step="mail", name="job", **options):
         """Leave an open intent for a call that took effect."""
         with self.failing_hold(name) as held, self.assertRaises(TimeoutError):
+            held.allow_skipping()  # the intents of earlier calls
             held.effect(step, self.send_and_time_out, **options)
 
     def work(self, handler, **options):

@@ -178,6 +178,7 @@ class EarlierIntentTest(JobTestCase):
         """Time out, run `second`, and confirm every step in any further attempt."""
 
         def handler(held):
+            held.allow_skipping()
             if held.epoch <= 2:
                 return second(held) if held.epoch == 2 else self.mail_and_time_out(held)
             return [self.confirm(held, step) for step in ("mail", "other")]
@@ -281,7 +282,7 @@ class ResolveTest(JobTestCase):
 
     def test_job_waits_for_all_its_steps(self):
         self.leave_intent("other")
-        self.make_unknown()
+        self.work(lambda held: held.allow_skipping() or self.mail_and_time_out(held), attempts=1)
         resolve("job", "mail", attempt=1, done=1)
         self.assert_job("unknown", 1)
         resolve("job", "other", attempt=1, again=True)

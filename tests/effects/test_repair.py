@@ -136,6 +136,7 @@ class MissingResultTest(StepTestCase):
         self.assertRaises(ValueError, resolve, "hold", "once", attempt=1, again=True)
         resolve("hold", "repeatable", attempt=1, again=True)
         with self.hold("hold") as held:
+            self.assertRaises(EffectResultUnavailable, held.effect, "once", self.send)
             self.assertEqual(held.effect("repeatable", self.send, repeat=True), "receipt 3")
 
 

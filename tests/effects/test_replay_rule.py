@@ -1,4 +1,4 @@
-"""`Held.require_replay`: what an attempt must reach, how it waits, and how it is repaired."""
+"""The replay rule: what an attempt must reach, how it waits, and how it is repaired."""
 
 import asyncio
 import math
@@ -7,6 +7,7 @@ import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
+from dataclasses import dataclass
 from datetime import timedelta
 from unittest import mock
 
@@ -23,7 +24,7 @@ from leasekit import (
     retry,
 )
 from leasekit.agents import current, tool
-from leasekit.effects import store
+from leasekit.effects import replay_rule, store
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -53,12 +54,14 @@ class RuleTestCase(EffectTestCase):
     def run_job(self, handler):
         return run_job(handler, db=os.environ["LEASES_DB"])
 
-    def attempt(self, *path, wait=0):
-        def handler(held):
-            held.require_replay(wait=wait)
-            self.follow(path)
+    def setUp(self):
+        super().setUp()
+        no_wait = mock.patch.object(replay_rule, "DEFAULT_WAIT_SECONDS", 0)
+        no_wait.start()
+        self.addCleanup(no_wait.stop)
 
-        self.run_job(handler)
+    def attempt(self, *path):
+        self.run_job(lambda held: self.follow(path))
 
     def fail_after(self, *path):
         self.assertRaises(InterruptedError, self.attempt, *path, crash)
@@ -91,6 +94,14 @@ def crash():
     raise InterruptedError
 
 
+def allow_skipping():
+    current().allow_skipping()
+
+
+def require_replay(wait=0):
+    current().require_replay(wait=wait)
+
+
 def catching(function, *arguments):
     def call():
         with suppress(Exception):
@@ -112,19 +123,62 @@ class PathTest(RuleTestCase):
         self.assertRegex(self.job().reason, "'voucher'.*'refund'")
         self.assertEqual([each.step for each in self.job().details.steps], ["refund"])
 
-    def test_retry_without_any_step_does_not_succeed(self):
+    def test_retry_without_any_step_is_checked_only_on_request(self):
         async def handler(held):
             held.require_replay()
 
         self.fail_after("a")
-        self.assert_stops()
+        self.assert_stops(require_replay)
         retry("job")
         self.assertRaises(GiveUp, self.run_job, handler)
+        retry("job")
+        self.attempt()
+        self.assert_done("a")
+
+    def test_retry_with_any_step_does_not_succeed_without_the_earlier_act(self):
+        self.fail_after("a")
+        self.assert_stops(lambda: current().effect("read", str, repeat=True))
+
+    def test_reason_names_the_opt_out_which_then_finishes_the_job(self):
+        self.fail_after("a")
+        self.assert_stops("b")
+        self.assertRegex(self.job().reason, r"allow_skipping\(\), which would repeat a generated")
+        retry("job")
+        self.attempt(require_replay, allow_skipping, "b")
+        self.assert_done("a", "b")
+
+    def test_acts_of_an_attempt_that_allows_skipping_keep_their_places(self):
+        self.fail_after(allow_skipping, self.around("a"), "b")
+        self.assert_stops(self.around("a"), "c")
+        retry("job")
+        self.attempt(self.around("a"), "b", "c")
+        self.assert_done("a", "b", "c")
+
+    def test_repeatable_tool_with_a_key_is_an_act(self):
+        @tool(once_per=["remedy"], key="key", repeat=True)
+        def pay(remedy, key):
+            self.calls.append(remedy)
+
+        self.fail_after(lambda: pay("refund"))
+        self.assert_stops(lambda: pay("voucher"))
+
+    def test_equal_call_is_replayed_after_once_per_has_changed(self):
+        def pay(order, amount):
+            self.calls.append(amount)
+
+        def paying(amount, *once_per):
+            return lambda: current().tool(once_per=once_per)(pay)(7, amount)
+
+        self.fail_after(paying(10, "order"))
+        self.assert_stops(paying(20, "order", "amount"))
+        retry("job")
+        self.attempt(paying(10, "order", "amount"))
+        self.assert_done(10)
 
     def test_retry_that_cannot_read_the_earlier_acts_does_not_succeed(self):
         self.fail_after("a")
         with mock.patch.object(store, "read_bound_steps", side_effect=sqlite3.DatabaseError):
-            self.assertRaises(sqlite3.DatabaseError, self.attempt)
+            self.assertRaises(sqlite3.DatabaseError, self.attempt, require_replay)
 
     def test_attempt_that_fails_before_an_act_is_retried(self):
         self.fail_after("a")
@@ -136,12 +190,6 @@ class PathTest(RuleTestCase):
         self.fail_after(lambda: self.act("old", repeat=True), "a")
         self.attempt(lambda: self.act("new", repeat=True), "a")
         self.assert_done("old", "a", "new")
-
-    def test_act_without_the_rule_has_no_mark_and_is_not_required(self):
-        self.assertRaises(InterruptedError, self.run_job, lambda held: self.follow(["a", crash]))
-        self.assertRegex(self.rows("SELECT call_id FROM leases_effect")[0][0], r"\A\w+\Z")
-        self.attempt("b")
-        self.assert_done("a", "b")
 
     def test_replayed_call_stands_for_the_acts_inside_it(self):
         self.fail_after(self.around("a"))
@@ -265,14 +313,114 @@ class PathTest(RuleTestCase):
         self.assert_done("a")
 
 
+class UnmarkedStepTest(RuleTestCase):
+    """Up to 0.27.0, the row of an effect has only the ID of its call."""
+
+    def fail_as_earlier_release(self, *path):
+        self.fail_after(*path)
+        for step, column in self.rows("SELECT step, call_id FROM leases_effect"):
+            call_id = column.partition(" ")[0]
+            self.execute(f"UPDATE leases_effect SET call_id = '{call_id}' WHERE step = '{step}'")
+
+    def test_replay_stands_only_for_the_steps_that_the_history_shows_inside_it(self):
+        self.fail_as_earlier_release(self.around("a"), "refund")
+        for _ in range(2):
+            self.assert_stops(self.around("a"), "voucher", reason="step 'refund';")
+            retry("job")
+        self.attempt(self.around("a"), "refund", "mail")
+        self.assert_done("a", "refund", "mail")
+
+    def test_without_a_history_any_replay_stands_for_them(self):
+        self.fail_as_earlier_release(self.around("a"))
+        self.execute("DELETE FROM leases_event")
+        self.assert_stops("b")
+        retry("job")
+        self.attempt(self.around("a"), "b")
+        self.assert_done("a", "b")
+
+    def test_departure_can_be_accepted(self):
+        self.fail_as_earlier_release("refund")
+        self.assert_stops("voucher")
+        resolve("job", "refund", attempt=1, accept=True)
+        self.attempt("voucher")
+        self.assert_done("refund", "voucher")
+
+
+@dataclass
+class Mailbox:
+    name: str
+    sent: list
+
+    def send(self, to):
+        if self.name == "broken":
+            raise NotPerformed
+        self.sent.append(self.name)
+
+
+class SharedStepTest(RuleTestCase):
+    def sending(self, *names):
+        send = current().tool
+        return [send(once_per=["to"])(Mailbox(each, self.calls).send) for each in names]
+
+    def send_from(self, *names):
+        return lambda: [catching(each, "ada")() for each in self.sending(*names)]
+
+    def switching(self, *values, **options):
+        def switch(value):
+            self.calls.append(value)
+
+        return lambda: [*map(current().tool(once_per=["value"], **options)(switch), values)]
+
+    def assert_stops_until_skipping_is_allowed(self, call, reason, *calls):
+        for _ in range(2):  # after calls, and after replays
+            self.assertRaisesRegex(GiveUp, f"{reason}.*allow_skipping", self.attempt, call)
+            retry("job")
+        self.attempt(allow_skipping, call)
+        self.assert_done(*calls)
+
+    def test_method_of_another_object_is_not_replayed(self):
+        self.assert_stops_until_skipping_is_allowed(self.send_from("a", "b"), "another object", "a")
+
+    def test_equal_object_replays_and_another_can_replace_a_refused_one(self):
+        self.attempt(self.send_from("broken", "a", "a"))
+        self.assert_done("a")
+
+    def test_return_to_an_earlier_step_is_not_replayed(self):
+        self.assert_stops_until_skipping_is_allowed(self.switching(1, 0, 1), "undone", 1, 0)
+
+    def test_call_can_be_repeated_at_once(self):
+        self.attempt(self.switching(1, 1, 0, 0))
+        self.assert_done(1, 0)
+
+    def test_reading_tool_can_return_to_an_earlier_step(self):
+        self.attempt(self.switching(1, 0, 1, repeat=True))
+        self.assert_done(1, 0)
+
+    def test_call_that_has_failed_can_repeat_the_calls_inside_it(self):
+        switch = self.switching(1, 0)
+        self.attempt(catching(self.around(switch, crash)), self.around(switch))
+        self.assert_done(1, 0)
+
+    def test_parallel_duplicate_is_replayed(self):
+        @tool(once_per=["to"])
+        async def send(to):
+            self.calls.append(to)
+
+        async def handler(held):
+            await asyncio.gather(*map(send, "aba"))
+
+        self.run_job(handler)
+        self.assertCountEqual(self.calls, "ab")
+
+
 class UsageTest(RuleTestCase):
-    def test_first_call_after_a_step_has_begun_is_an_error(self):
-        with self.hold() as held, self.assertRaisesRegex(RuntimeError, "before the first"):
-            held.effect("a", lambda key: held.require_replay(), repeat=True)
+    def test_opt_out_after_a_step_has_begun_is_an_error(self):
+        self.assertRaisesRegex(RuntimeError, "before the first", self.attempt, "a", allow_skipping)
+        self.attempt(allow_skipping, "a", allow_skipping)
 
     def test_further_call_keeps_what_was_reached(self):
         self.fail_after("a")
-        self.attempt("a", lambda: current().require_replay(wait=timedelta(0)), "b", wait=math.inf)
+        self.attempt("a", lambda: require_replay(timedelta(0)), "b")
         self.assert_done("a", "b")
 
     def test_invalid_wait_and_unsuitable_holds_are_refused(self):
@@ -282,6 +430,7 @@ class UsageTest(RuleTestCase):
         self.assertRaises(LeaseLost, held.require_replay)
         with hold("recurring") as held:
             self.assertRaisesRegex(ValueError, "once=True", held.require_replay)
+            self.assertRaisesRegex(ValueError, "once=True", held.allow_skipping)
 
 
 @slow
@@ -310,15 +459,34 @@ class WaitTest(RuleTestCase):
                 self.act("a")
                 new.result()
 
-        self.attempt(race, wait=TIMEOUT_SECONDS)
+        self.attempt(lambda: require_replay(TIMEOUT_SECONDS), race)
         self.assert_done("a", "replay", "b")
 
-    def test_limit_ends_the_wait_and_status_shows_what_was_missing(self):
+    def test_limit_ends_the_wait_of_a_hold_with_the_departure(self):
         self.fail_after("a")
-        with self.assertRaises(TimeoutError), self.hold(limit=1) as held:
+        with self.assertRaisesRegex(GiveUp, "replay required"), self.hold(limit=1) as held:
             held.require_replay()
             self.act("b")
         self.assertEqual((self.calls, self.list_skipped()), (["a"], ["a"]))
+
+    def test_limit_ends_the_wait_of_a_job_and_gives_it_up(self):
+        async def handler(held):
+            held.require_replay()
+            await self.act_async("b")
+
+        def work_async():
+            asyncio.run(coroutines.work(handler, limit=1))
+
+        def work():
+            self.work(lambda held: self.follow([lambda: require_replay(math.inf), "b"]), limit=1)
+
+        self.fail_after("a")
+        for run_worker in work, work_async:
+            retry("job")
+            run_worker()
+            self.assertEqual((self.job().state, self.job().attempts), ("given up", 1))
+            self.assertRegex(self.job().reason, "^replay required.*'b'.*'a'")
+            self.assertEqual((self.calls, self.list_skipped()), (["a"], ["a"]))
 
     def test_loss_of_the_lease_ends_the_wait(self):
         self.fail_after("a")
@@ -391,8 +559,8 @@ class RepairTest(RuleTestCase):
     def test_superseded_attempt_stores_no_departure(self):
         def stall():
             self.expire_leases()
-            self.assertRaises(GiveUp, self.attempt)
+            self.assertRaises(GiveUp, self.attempt, require_replay)
 
         self.fail_after("a")
-        self.assertRaises((GiveUp, LeaseLost), self.attempt, stall)
+        self.assertRaises((GiveUp, LeaseLost), self.attempt, require_replay, stall)
         self.assertEqual(self.list_skipped(), ["a"])  # which shows only the latest attempt's

@@ -1,4 +1,4 @@
-"""`Held.require_replay` with workers that are killed, and the repairs that `status` prints."""
+"""The replay rule with workers that are killed, and the repairs that `status` prints."""
 
 import json
 import os
@@ -75,7 +75,8 @@ class KilledWorkerTest(SchemaTestCase):
         self.assertEqual(self.run_program(WORKER, "refund", "kill"), ["refund"])
         self.assert_worker(["voucher"], [], "given up")
         self.assertIn(f"leases status {NAME}", self.show())
-        (remedies,) = code_blocks("docs/guides/replay.md", "text")
+        remedies = code_blocks("docs/guides/effects.md", "text")[0]
+        self.assertRegex(self.show(NAME), r"\nif .*allow_skipping.*--allow-skipping.*generated")
         self.assertEqual(self.show(NAME).rpartition("\n\n")[2], remedies)
         (job,) = json.loads(self.show(NAME, "--json"))["jobs"]
         self.assertTrue(job["details"]["steps"][0]["skipped"])
@@ -104,11 +105,15 @@ class KilledWorkerTest(SchemaTestCase):
         self.wait_for_text("waiting")
         worker.send_signal(signal.SIGTERM)
         self.assertEqual(worker.communicate(timeout=TIMEOUT_SECONDS)[0], "")
+        (job,) = status(NAME, db=self.address).jobs
+        self.assertEqual(job.state, "free again")
+        self.assertRegex(job.reason, "the worker stopped: replay required.*'refund'")
         self.assert_worker(["refund"], [], "done")
 
-    def test_worker_of_the_previous_release_replays_a_marked_act(self):
-        self.run_program(WORKER, "refund", "kill")
-        self.assert_worker(["voucher"], [], "given up")
+    def test_act_of_an_earlier_release_is_required(self):
+        add(NAME, db=self.address)
+        self.start_old(WORKER, "mail", "refund", "kill").communicate(timeout=TIMEOUT_SECONDS)
+        self.execute("UPDATE lease SET deadline = 1 WHERE deadline > 0 AND result IS NULL")
+        self.assert_worker(["mail", "voucher"], [], "given up")
         self.leases("retry", NAME)
-        output = self.start_old(WORKER, "refund", "mail").communicate(timeout=TIMEOUT_SECONDS)
-        self.assertEqual((output, self.state()), (("mail\n", ""), "done"))
+        self.assert_worker(["mail", "refund", "note"], ["note"], "done")

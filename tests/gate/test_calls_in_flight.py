@@ -255,6 +255,7 @@ class CallsInFlightTest(EffectTestCase):
 
     def test_replay_that_a_handler_leaves_behind_does_not_fail_it(self):
         async def agent(held):
+            held.allow_skipping()
             sleep = held.tool(once_per=["result"])(asyncio.sleep)
             await sleep(0, "first")
             tasks.append(asyncio.create_task(sleep(0, "second")))

@@ -56,6 +56,7 @@ class NestedCallTest(EffectTestCase):
             self.assertRaises(LookupError, new_inner(held, LookupError()), "ada")
             new_inner(held, LookupError())("ada", "good")
         with self.assertRaises(LookupError), self.hold() as held:
+            held.allow_skipping()
             call_outer(held, lambda: new_inner(held, LookupError())("ada"))
         self.assert_outer("open")
 

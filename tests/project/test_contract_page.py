@@ -36,13 +36,13 @@ class RulesTest(HoldTestCase):
             contents.append(report.read_text())
         self.assertEqual(contents, ["old", "new"])
 
-    def test_generated_step_acts_again(self):
+    def test_generated_step_is_stopped(self):
         send = mock.Mock(return_value="sent")
         names = {"uuid4": uuid4, "send_invoice": send}
         wrong, right = handlers("Use the same step in every attempt", **names)
         self.assertRaises(Violation, check_replay, wrong)
         check_replay(right)
-        self.assertEqual(send.call_count, 2 + 1)
+        self.assertEqual(send.call_count, 1 + 1)
 
     def test_retry_without_the_key_charges_twice(self):
         bank, charges = mock.Mock(), []

@@ -120,16 +120,26 @@ class SharedToolTest(EffectTestCase):
         given_up = asyncio.run(coroutines.work(handler, attempts=1, db=os.environ["LEASES_DB"]))
         self.assertEqual(given_up, ["forgetful"])
 
-    def test_return_to_an_earlier_step_logs_a_warning(self):
-        @tool(once_per=["mode"])
-        def switch_heating(mode):
-            return mode
+    def test_tool_on_a_plain_thread_fails_the_only_attempt_even_if_that_is_caught(self):
+        def handler(held):
+            with ThreadPoolExecutor() as pool, hold("inner", once=True):
+                return repr(pool.submit(self.shared, "ada").exception())
 
-        with self.assertNoLogs("leasekit", "WARNING"):
-            run_job(lambda held: [*map(switch_heating, ["on", "on", "off"])])
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            run_job(lambda held: [*map(switch_heating, ["on", "off", "on"])])
-        self.assertIn("switch_heating", logs.output[0])
+        with self.assertLogs("leasekit", "ERROR"):
+            self.assertRaisesRegex(RuntimeError, "outside a job", run_job, handler)
+
+    def test_tool_on_a_plain_thread_fails_neither_of_two_attempts(self):
+        both = threading.Barrier(2, timeout=TIMEOUT_SECONDS)
+
+        def handler(held):
+            both.wait()
+            with ThreadPoolExecutor() as pool:
+                pool.submit(self.shared, "ada").exception()
+            both.wait()
+
+        add("a"), add("b")
+        with self.assertLogs("leasekit", "ERROR"):
+            self.assertEqual(self.work(handler, concurrency=2, attempts=1), [])
 
     def test_invalid_option_is_refused_at_the_definition(self):
         self.assertRaises(TypeError, tool, once_per="to")

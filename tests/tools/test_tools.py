@@ -403,7 +403,8 @@ class DefinitionTest(ToolTestCase):
             def post_and_wait(mailer):
                 return asyncio.run(Mailer.post(self=mailer))
 
-            self.assertEqual([asyncio.run(Mailer().post()), post_and_wait(None)], ["Mailer"] * 2)
+            mailer = Mailer()
+            self.assertEqual([asyncio.run(mailer.post()), post_and_wait(mailer)], ["Mailer"] * 2)
         self.assertTrue(inspect.isfunction(Mailer.post))
         self.assertTrue(inspect.iscoroutinefunction(Mailer().post))
         self.assertFalse(inspect.iscoroutinefunction(post_and_wait))

@@ -19,7 +19,7 @@ from leasekit.sql import coroutines as async_sql
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import BLOCKED, TIMEOUT_SECONDS
-from tests.sql import test_holders, test_operations
+from tests.sql import test_holders, test_operations, test_replay_rule
 from tests.sql.support import OperationTestCase
 from tools import servers
 
@@ -41,6 +41,12 @@ class ThreadTest(PostgresMixin, test_holders.ThreadTest):
 
 
 class OperationIdTest(PostgresMixin, test_operations.OperationIdTest):
+    pass
+
+
+class RecordOnceRuleTest(
+    PostgresMixin, PostgresApplicationMixin, test_replay_rule.RecordOnceRuleTest
+):
     pass
 
 

@@ -1,4 +1,4 @@
-"""Test that `Held.require_replay` behaves the same on PostgreSQL as on SQLite.
+"""Test that the replay rule behaves the same on PostgreSQL as on SQLite.
 
 python3 -m unittest tests.integration.postgres.test_replay_rule
 """
@@ -20,4 +20,8 @@ class KilledWorkerTest(PostgresSchemaTestCase, test_replay_workers.KilledWorkerT
 
 
 class RepairTest(PostgresQueueTestCase, test_replay_rule.RepairTest):
+    pass
+
+
+class UnmarkedStepTest(PostgresQueueTestCase, test_replay_rule.UnmarkedStepTest):
     pass

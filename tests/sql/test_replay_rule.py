@@ -1,0 +1,63 @@
+"""The replay rule for the steps of `record_once`."""
+
+import time
+from contextlib import suppress
+
+from leasekit import GiveUp, forget
+from tests.sql.support import SqlTestCase
+
+
+class RecordOnceRuleTest(SqlTestCase):
+    def attempt(self, *path, wait=0):
+        """Each item is a step of `record_once`, or a function of the Held."""
+        with self.hold(once=True) as held:
+            held.require_replay(wait=wait)
+            for each in path:
+                self.app.write_once(held, each) if isinstance(each, str) else each(held)
+
+    def fail_after(self, *path):
+        self.assertRaises(ZeroDivisionError, self.attempt, *path, lambda held: 1 / 0)
+
+    def assert_stops(self, *path, **options):
+        before = self.items()
+        self.assertRaisesRegex(GiveUp, "replay required", self.attempt, *path, **options)
+        self.assertEqual(self.items(), before)
+
+    def effect(self, step, *inside):
+        return lambda held: held.effect(
+            step, lambda key: [self.app.write_once(held, each) for each in inside]
+        )
+
+    def test_new_step_is_refused_at_once_even_if_that_is_caught(self):
+        def catch(held):
+            with suppress(GiveUp):
+                self.app.write_once(held, "b")
+
+        self.fail_after("a")
+        started = time.monotonic()
+        self.assert_stops(catch, "a", wait=120)
+        self.assertLess(time.monotonic() - started, 120)
+        self.attempt(lambda held: held.allow_skipping(), "b")
+        self.assertEqual(self.items(), ["a", "b"])
+
+    def test_retry_succeeds_only_after_reaching_the_steps_in_any_order(self):
+        self.fail_after("a", "b")
+        self.assert_stops("b")
+        self.attempt("b", "a", "c")
+        self.assertEqual(self.items(), ["a", "b", "c"])
+
+    def test_effect_neither_stands_for_a_step_of_its_name_nor_is_replaced_by_one(self):
+        self.fail_after(self.effect("a"), "a")
+        self.assert_stops(self.effect("a"), "b")
+        self.assert_stops("a", "b")
+
+    def test_replayed_effect_stands_for_the_steps_inside_it(self):
+        self.fail_after("a", self.effect("outer", "b"))
+        self.attempt("a", self.effect("outer", "b"), "c")
+        self.assertEqual(self.items(), ["a", "b", "c"])
+
+    def test_steps_of_a_forgotten_name_are_not_required(self):
+        self.attempt("a")
+        forget("job")
+        self.attempt("b")
+        self.assertEqual(self.items(), ["a", "b"])
