@@ -89,9 +89,9 @@ def detach_act(session: Session, caller: Caller, step: str) -> None:
     update_step(session, caller.name, step, partial(transitions.detach_act, caller=caller), caller)
 
 
-def note_operation(session: Session, caller: Caller, step: str) -> None:
-    """Store that a step's function calls `record_once`. Raise LeaseLost for a stale caller."""
-    transition = partial(transitions.note_operation, caller=caller)
+def note_unplaced_act(session: Session, caller: Caller, step: str) -> None:
+    """Set the field `has_unplaced_acts` of a step. Raise LeaseLost for a stale caller."""
+    transition = partial(transitions.note_unplaced_act, caller=caller)
     update_step(session, caller.name, step, transition, caller)
 
 

@@ -138,6 +138,14 @@ class ActiveCall:
         others = self.parent.list_ancestors()
         return [self.parent, *others] if self.parent.entered_tick < math.inf else others
 
+    def list_hidden_ancestors(self) -> list[ActiveCall]:
+        """Return the running calls that can enclose it, if its thread lacks the context."""
+        return [
+            each
+            for each in self.calls.active.copy()
+            if self.pool not in ("", each.pool) and each.entered_tick < self._created_tick
+        ]
+
     @scoped
     def running(self, *, is_async: bool) -> Iterator[None]:
         """Make the work wait for a block. Ask the gate inside it, or the wait could miss it."""
@@ -184,11 +192,7 @@ class ActiveCall:
     def decide(self, error: Exception) -> None:
         """Decide the work, and keep the enclosing calls from continuing as if nothing happened."""
         self.claim(error)
-        may_enclose = [
-            each
-            for each in self.calls.active.copy()
-            if self.pool not in ("", each.pool) and each.entered_tick < self._created_tick
-        ]
+        may_enclose = self.list_hidden_ancestors()
         for call in *self.list_ancestors(), *(each for each in may_enclose if each.may_repeat):
             call.failure = call.failure or error
         if may_enclose:

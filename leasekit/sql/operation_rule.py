@@ -7,11 +7,8 @@ Their rows do not say what encloses a step. A tool or an effect therefore stores
 from __future__ import annotations
 
 from collections.abc import Hashable
-from functools import partial
 from typing import Final
 
-from leasekit.effects import protocol, store
-from leasekit.effects.call_site import caller_of
 from leasekit.effects.replay_rule import rule_of
 from leasekit.effects.step_call import StepCall
 from leasekit.effects.steps import steps_of
@@ -42,11 +39,7 @@ async def admit(
     is_held_back = not rule.allows_skipping and acts.is_new(call.step)
     missing = acts.list_missing() if is_held_back else []
     await rule.admit(call, MARK, may_wait=not (missing and missing[0].startswith(f"{SOURCE}(")))
-    for outer in call.list_ancestors():
-        if isinstance(outer, StepCall) and not outer.has_operations:
-            note = partial(store.note_operation, caller=caller_of(gate), step=outer.step)
-            await protocol.run_with_retries(call, note)
-            outer.has_operations = True
+    await rule.note_unplaced_act(call, [*call.list_ancestors(), *call.list_hidden_ancestors()])
 
 
 def _name_act(step: str) -> str:

@@ -196,6 +196,17 @@ class PathTest(RuleTestCase):
         self.attempt(self.around("a"), "b")
         self.assert_done("a", "b")
 
+    def test_replayed_call_stands_for_an_act_on_a_thread_without_the_context(self):
+        def on_thread():
+            with ThreadPoolExecutor() as pool:
+                pool.submit(current().effect, "a", lambda key: self.calls.append("a")).result()
+
+        self.fail_after(self.around(on_thread))
+        self.assert_stops("b")
+        retry("job")
+        self.attempt(self.around(on_thread), "b")
+        self.assert_done("a", "b")
+
     def test_replayed_refusal_stands_for_the_acts_inside_it(self):
         @tool(once_per=[])
         def book(room):
