@@ -1,10 +1,9 @@
 """One attempt at work that an agent joins late. Its only argument is the name of a scenario.
 
-It imports a framework only when the scenario needs it, and also runs on 0.22.0. It prints each act,
-request and warning. The first attempt fails at its end.
+It imports a framework only when the scenario needs it. It prints each act, request and warning. The
+first attempt fails at its end.
 """
 
-import asyncio
 import logging
 import sys
 from contextlib import suppress
@@ -69,16 +68,6 @@ def reordered(held):
 
 
 @scenario
-def only_stored(held):
-    try:
-        held.effect("refund", lambda key: refund(held))
-    except NotPerformed:
-        ask("question")
-        act(held, "voucher")
-    act(held, f"mail {held.epoch}")
-
-
-@scenario
 def tool_first(held):
     @held.tool(once_per=["method"])
     def pay(method):
@@ -90,19 +79,6 @@ def tool_first(held):
     except NotPerformed as error:
         ask(str(error))
     pay("voucher")
-
-
-@scenario
-def unstarted_tool(held):
-    from leasekit.agents import tool
-
-    @tool(once_per=[])
-    async def notify():
-        print("notify")
-
-    coroutine = notify()
-    act(held, f"mail {held.epoch}")
-    asyncio.run(coroutine)
 
 
 @scenario

@@ -122,13 +122,15 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
 
         outcome = self.run_twice(run, "ada")
         self.assertIn(self.file.read_text().strip(), outcome)
+        (step,) = (each.step for each in self.job("ada").details.steps if not each.reply)
+        self.assertNotIn('"ada', step)
         for error in RuntimeError, EffectUnknown:
             self.assertRaises(error, self.run_job, run, name="bounce")
         with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
             self.run_job(partial(run, max_retry_attempts=1), name="bob")
         self.assertEqual(len(self.file.read_text().split()), 2)
 
-    def test_server_that_retries_is_refused_unless_the_tool_is_repeatable_or_released(self):
+    def test_server_that_retries_is_refused_unless_the_tool_is_repeatable(self):
         def from_global(context):
             return RETRYING_SERVER.name
 
@@ -143,7 +145,8 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         for function in from_global, from_context:
             with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
                 self.run_job(lambda _, each=function: run(tool, each))
-        self.run_job(lambda held: run(held.tool, from_global), name="released")
+        with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
+            self.run_job(lambda held: run(held.tool, from_global), name="bound")
         self.run_job(lambda _: run(partial(tool, repeat=True), from_global), name="repeatable")
 
     def test_time_in_the_instructions_is_recorded(self):

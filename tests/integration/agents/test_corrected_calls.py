@@ -44,6 +44,7 @@ class CorrectedCallTest(ModelTestCase):
 
     def test_node_runs_again_until_it_corrects_the_call_for_the_same_order(self):
         def node(state):
+            current().allow_skipping()
             self.omit_amount(state)
             self.refund("8" if current().epoch == 1 else "7", 20)
 

@@ -1,13 +1,12 @@
-"""What work does on an older LangGraph, and on one that has renamed a private name.
+"""What work does on an old LangGraph, and on one that has renamed a private name.
 
-The stage `slow_agents` also runs OldReleaseTest with older releases.
+The stage `slow_agents` also runs RetriedNodeTest with the oldest supported release.
 """
 
 import os
 import shutil
 import subprocess
 import sys
-from importlib.metadata import version
 from pathlib import Path
 from unittest import mock
 
@@ -15,9 +14,8 @@ import langgraph.graph
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
-from leasekit import langgraph_internals
-from leasekit.agents import tool
-from leasekit.events.logger import warn_once
+from leasekit import GiveUp, langgraph_internals, retry
+from leasekit.agents import current
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 
@@ -91,7 +89,7 @@ class RenamedNameTest(HoldTestCase):
                 self.assertCountEqual(self.list_stopped_jobs(name), jobs)
 
 
-class OldReleaseTest(TurnTestCase):
+class RetriedNodeTest(TurnTestCase):
     def use_retried_node(self, node):
         self.builder = StateGraph(State).add_node("n", node, retry_policy=POLICY)
         self.builder.add_edge(START, "n")
@@ -104,27 +102,12 @@ class OldReleaseTest(TurnTestCase):
 
         draft = failing_once(self.ask_model)
         self.use_retried_node(draft_and_ask)
-        if version("langgraph").startswith("1.0."):
-            self.assertRaisesRegex(RuntimeError, "RetryPolicy", self.run_turn, "a")
         shown = self.run_turn("a")
         self.assertEqual(self.run_turn("b", Command(resume="yes")), shown)
 
     def test_node_that_asks_no_question_can_be_retried(self):
         self.use_retried_node(failing_once(self.ask_model))
         self.assertEqual((len(self.run_turn("a")), len(self.requests)), (2, 2))
-
-    def test_retry_after_a_tool_gets_a_further_reply_that_cannot_be_approved(self):
-        @tool(once_per=["text"], repeat=True)
-        def validate(text):
-            self.calls.append(text)
-            if len(self.calls) == 1:
-                raise OSError
-
-        if not langgraph_internals.find_old_version():
-            self.skipTest("it applies only to an old LangGraph")
-        self.use_retried_node(lambda state: interrupt(validate(self.ask_model(state)["log"][0])))
-        self.assertRaisesRegex(RuntimeError, "RetryPolicy", self.run_turn, "a")
-        self.assertEqual(len(set(self.calls)), 2)
 
     def offer_two_drafts(self, state):
         drafts = [self.ask_model(state) for _ in range(2)]
@@ -141,13 +124,22 @@ class OldReleaseTest(TurnTestCase):
         _, shown = self.run_turn("a")
         self.assertEqual(self.run_turn("b", Command(resume=1))[1:], shown[1]["log"])
 
-    def test_turns_log_one_warning(self):
-        langgraph_internals.find_old_version.cache_clear()
-        self.addCleanup(langgraph_internals.find_old_version.cache_clear)
-        is_old = mock.patch("importlib.metadata.version", return_value="1.2.9")
-        warn_once.cache_clear()
-        with is_old, self.assertLogs("leasekit", "WARNING") as logs:
-            self.run_turn("a")
-            self.assertEqual(self.run_turn("b"), ["a", "re: a", "b", "re: b"])
-        (warning,) = logs.output
-        self.assertIn("1.2.9", warning)
+
+class OldReleaseTest(TurnTestCase):
+    def test_turn_and_step_in_a_node_are_refused_until_the_upgrade(self):
+        graph = in_sequence(lambda _: current().effect("mail", self.calls.append)).compile()
+        jobs = {"turn": self.handler, "node": lambda held: graph.invoke({"log": []})}
+        forget_version = langgraph_internals.find_old_version.cache_clear
+        self.addCleanup(forget_version)
+        forget_version()
+        with mock.patch("importlib.metadata.version", return_value="1.2.9"):
+            for name, handler in jobs.items():
+                self.assertRaisesRegex(
+                    GiveUp, r"1\.2\.9.*upgrade", self.run_job, handler, name=name
+                )
+        self.assertEqual(self.calls, [])
+        forget_version()
+        for name, handler in jobs.items():
+            retry(name)
+            self.run_job(handler, name=name)
+        self.assertEqual(len(self.calls), 1)

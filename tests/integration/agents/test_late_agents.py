@@ -1,4 +1,4 @@
-"""An agent can join work that has begun, or be known only from stored replies.
+"""An agent can join work that has begun.
 
 Each attempt has its own process, because importing LangGraph gives every effect the agents' hooks.
 """
@@ -31,17 +31,6 @@ class LateAgentTest(CommandTest):
 
     def test_refusal_before_the_first_request_is_replayed(self):
         self.assert_replays("tool_first", ["before", "declined", "voucher"])
-
-    def test_attempt_without_an_agent_warns_of_the_stored_path(self):
-        self.assertEqual(self.attempt("only_stored"), ["question", "voucher", "mail 1"])
-        self.assertRegex(
-            "\n".join(self.attempt("only_stored")),
-            "^refund\nwarning: .*'refund'.*\nmail 2\nwarning: .*'(mail 1|voucher)'.*$",
-        )
-
-    def test_shared_tool_joins_the_work_before_its_call_starts(self):
-        self.assertEqual(self.attempt("unstarted_tool"), ["mail 1", "notify"])
-        self.assertRegex("\n".join(self.attempt("unstarted_tool")), "^mail 2\nwarning: .*'mail 1'")
 
     def test_graph_that_is_imported_after_an_effect_keeps_its_answers_apart(self):
         self.assertEqual(self.attempt("late_graph"), ["before"])

@@ -15,6 +15,7 @@ class Order(BaseModel):
     prices: dict[datetime.date, decimal.Decimal]
     card: SecretStr
 with suppress(KeyError), hold("job", once=True) as held:
+    held.allow_skipping()
     @held.tool(once_per=["order"])
     def place(order):
         print(type(order).__name__)

@@ -54,6 +54,11 @@ class RecordingTest(RecordingTestCase):
         self.assertEqual((second[0], len(set(second))), (first, 3))
 
     def test_changed_output_is_asked_again_unless_a_tool_has_started_since(self):
+        def ignoring(path, held):
+            self.pay("before")
+            self.pay(reply := self.report("", path, ["search"]))
+            return reply
+
         for path in HISTORIES:
             with self.subTest(path):
 
@@ -70,8 +75,7 @@ class RecordingTest(RecordingTestCase):
                     self.run_job(handler, name=path)
 
                 retry(path)
-                ignoring = self.run_job(lambda _, p=path: self.report("", p, ["search"]), name=path)
-                self.assertEqual(ignoring, second)
+                self.assertEqual(self.run_job(partial(ignoring, path), name=path), second)
 
     def test_replaced_reply_is_not_replayed_for_its_own_request(self):
         self.attempt(lambda held: self.report("in stock"))
@@ -151,7 +155,12 @@ class RecordingTest(RecordingTestCase):
             self.pay([self.ask("unrelated"), self.report("found")])
 
         handler = self.refund_or_voucher(NotPerformed("busy"), run_another_agent)
-        self.assertEqual([self.attempt(handler) for _ in range(2)], ["busy", "refunded"])
+
+        def skipping(held):
+            held.allow_skipping()
+            return handler(held)
+
+        self.assertEqual([self.attempt(skipping) for _ in range(2)], ["busy", "refunded"])
 
     def test_output_of_the_same_tool_for_other_arguments_answers_no_refusal(self):
         @tool(once_per=["order"])

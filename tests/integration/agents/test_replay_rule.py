@@ -1,16 +1,23 @@
-"""`Held.require_replay` in LangGraph, whose saver lets a retry skip nodes."""
+"""The replay rule in LangGraph, whose saver lets a retry skip nodes."""
+
+import sqlite3
+from contextlib import closing
 
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.func import entrypoint, task
 from langgraph.graph import START, StateGraph
-from langgraph.types import Command, interrupt
+from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import GiveUp, retry
-from leasekit.agents import current
+from leasekit.agents import current, tool
+from leasekit.langgraph import fenced
+from leasekit.sql import create_tables, fence, record_once
 from leasekit.testing import Violation, check_replay
 from tests.integration.agents.graphs import CONFIG
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence
 from tests.integration.support.backend import PostgresMixin
+
+POLICY = RetryPolicy(retry_on=OSError, initial_interval=0, jitter=False)
 
 
 class GraphTest(TurnTestCase):
@@ -47,7 +54,8 @@ class GraphTest(TurnTestCase):
         def handler(held):
             held.require_replay(wait=0)
             question = {"log": []} if held.epoch == 1 else Command(resume="b")
-            if "__interrupt__" in self.builder.compile(self.saver).invoke(question, CONFIG):
+            graph = self.builder.compile(fenced(self.saver, held))
+            if "__interrupt__" in graph.invoke(question, CONFIG):
                 raise OSError
 
         self.assertRaises(OSError, self.run_job, handler)
@@ -71,13 +79,13 @@ class GraphTest(TurnTestCase):
         def serve(item):
             in_sequence(nodes[item]).compile().invoke({"log": []})
 
-        @entrypoint(checkpointer=self.saver)
         def serve_all(items):
             return [serve(item).result() for item in items]
 
         def handler(held):
             held.require_replay(wait=0)
-            serve_all.invoke("ab" if held.epoch == 1 else None, CONFIG)
+            graph = entrypoint(checkpointer=fenced(self.saver, held))(serve_all)
+            graph.invoke("ab" if held.epoch == 1 else None, CONFIG)
 
         self.assertRaises(OSError, self.run_job, handler)
         self.run_job(handler)
@@ -130,16 +138,96 @@ class GraphTest(TurnTestCase):
         self.assertRaises(Violation, check_replay, handler)
         self.assertEqual(self.acts, ["refund"])
 
-    def test_act_of_an_earlier_turn_is_not_required(self):
+    def test_plain_saver_stands_for_no_act(self):
+        def handler(held):
+            held.require_replay(wait=0)
+            graph.invoke({"log": []}, {"configurable": {"thread_id": str(held.epoch)}})
+
+        first = failing_once(lambda state: self.acting(f"pay {current().epoch}")(state))
+        graph = in_sequence(first).compile(self.saver)
+        self.assertRaises(OSError, self.run_job, handler)
+        self.assertRaisesRegex(GiveUp, "replay required", self.run_job, handler)
+        self.assertEqual(self.acts, ["pay 1"])
+
+    def test_job_with_the_answer_must_reach_the_acts_of_its_node(self):
         def node(state):
             self.acting(current().name)(state)
             interrupt("continue?")
 
-        self.builder = in_sequence(failing_once(node))
+        self.builder = in_sequence(node)
         self.run_turn("question")
-        self.assertRaises(OSError, self.run_turn, "answer", Command(resume="yes"))
-        self.run_turn("answer", Command(resume="yes"))
-        self.assertEqual(self.acts, ["question", "answer"])
+        self.assertRaisesRegex(GiveUp, "question", self.run_turn, "answer", Command(resume="yes"))
+        self.assertEqual(self.acts, ["question"])
+
+    def test_node_that_skips_its_act_is_not_saved(self):
+        self.assertRaises(OSError, self.run_nodes, failing_once(self.acting("refund")))
+        with self.assertRaisesRegex(GiveUp, "replay required"):
+            self.run_nodes(lambda state: None, self.acting("voucher"))
+        self.assertEqual(self.acts, ["refund"])
+
+    def test_node_that_was_replayed_after_a_lost_checkpoint_stands_for_its_act(self):
+        def losing_checkpoints(after):
+            return self.losing_writes("put", lambda *arguments: arguments[2]["step"] > after)
+
+        self.builder = in_sequence(lambda state: None, self.acting("a"), self.acting("b"))
+        with losing_checkpoints(after=0):
+            self.assertRaises(OSError, self.run_turn, "job")
+        with losing_checkpoints(after=1):
+            self.assertRaises(OSError, self.run_turn, "job", durability="sync")
+        self.run_turn("job")
+        self.assertEqual(self.acts, ["a", "b"])
+
+    def test_saved_node_stands_for_its_record_once(self):
+        def record(step):
+            def node(state):
+                with closing(sqlite3.connect(self.folder / "app.db")) as connection, connection:
+                    create_tables(connection)
+                    fence(connection, current())
+                    if record_once(connection, current(), step):
+                        self.acts.append(step)
+
+            return node
+
+        self.builder = in_sequence(record("a"), failing_once(record("b")), record("c"))
+        self.assert_resumes("a", "b", "c")
+
+    def calling_tasks(self, *steps):
+        def node(state):
+            for step in steps:
+                task(self.acting(step), name=step)(state).result()
+
+        return node
+
+    def test_saved_task_holds_back_new_acts_until_its_node_calls_it(self):
+        self.assertRaises(OSError, self.run_nodes, failing_once(self.calling_tasks("refund")))
+        self.assertRaisesRegex(GiveUp, "'refund'", self.run_nodes, self.calling_tasks("voucher"))
+        retry("job")
+        self.run_nodes(self.calling_tasks("refund", "mail"))
+        self.assertEqual(self.acts, ["refund", "mail"])
+
+    def test_retry_policy_does_not_repeat_the_task_of_an_earlier_turn(self):
+        def node(state):
+            self.calling_tasks("charge")(state)
+            interrupt("continue?")
+            fail(state)
+
+        fail = failing_once()
+        self.builder = StateGraph(State).add_node(node, retry_policy=POLICY).add_edge(START, "node")
+        self.run_turn("question")
+        with self.assertRaisesRegex(GiveUp, "an earlier turn has made that call"):
+            self.run_turn("answer", Command(resume="yes"))
+        self.assertEqual(self.acts, ["charge"])
+
+    def test_retry_policy_can_replay_several_calls_of_one_tool(self):
+        @tool(once_per=["item"])
+        def pay(item):
+            self.acts.append(item)
+
+        node = failing_once(lambda state: [pay(item) for item in "ab"] and None)
+        self.builder = StateGraph(State).add_node("n", node, retry_policy=POLICY)
+        self.builder.add_edge(START, "n")
+        self.run_turn("job")
+        self.assertEqual(self.acts, ["a", "b"])
 
 
 class PostgresGraphTest(PostgresMixin, GraphTest):

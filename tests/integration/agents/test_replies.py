@@ -7,6 +7,7 @@ from functools import partial
 
 import httpx2
 
+from leasekit import GiveUp
 from leasekit.testing import check_replay
 from tests.integration.agents.models import URL, event_stream
 from tests.integration.agents.protocols import format_event, new_id
@@ -43,34 +44,22 @@ class OutcomeTest(RecordingTestCase):
         for reason in None, "length", "content_filter", "eos":
             self.assert_recorded(chat(reason=reason), True)
 
-    def test_aborted_reply_cannot_serve_both_a_job_that_acts_on_it_and_one_that_rejects_it(self):
-        """Do not make the first program act once: the second would then fail in every attempt.
+    def test_act_on_an_aborted_reply_stops_the_retry_unless_it_allows_skipping(self):
+        def handler(held):
+            held.require_replay(wait=0)
+            if held.name == "skipping":
+                held.allow_skipping()
+            reply = self.client().post(f"{URL}/{CHAT}", json={"model": "fake"})
+            self.pay(reply.json()["choices"][0]["message"]["content"])
 
-        Their first attempts store the same rows, so no rule can tell them apart.
-        """
-
-        def ask():
-            return self.client().post(f"{URL}/{CHAT}", json={"model": "fake"}).json()["choices"][0]
-
-        def act_then_fail(held):
-            self.pay(ask()["message"]["content"])
-            if held.attempt == 1:
-                raise OSError
-
-        def alert_then_raise(held):
-            choice = ask()
-            if choice["finish_reason"] == "abort":
-                self.pay("alert")
-                raise OSError
-            self.pay(choice["message"]["content"])
-
-        for handler, first_call in (act_then_fail, "voucher"), (alert_then_raise, "alert"):
-            self.calls.clear()
-            replies = iter([chat("voucher", "abort"), chat("refund", "stop")])
-            self.answer = lambda request, replies=replies: httpx2.Response(200, json=next(replies))
-            self.assertRaises(OSError, self.run_job, handler, name=handler.__name__)
-            self.run_job(handler, name=handler.__name__)
-            self.assertEqual(self.calls, [first_call, "refund"])
+        replies = itertools.cycle([chat("voucher", "abort"), chat("refund", "stop")])
+        self.answer = lambda request: httpx2.Response(200, json=next(replies))
+        self.attempt(handler)
+        self.assertRaisesRegex(GiveUp, "replay required", self.run_job, handler)
+        self.assertEqual(self.calls, ["voucher"])
+        self.attempt(handler, name="skipping")
+        self.run_job(handler, name="skipping")
+        self.assertEqual(self.calls, ["voucher", "voucher", "refund"])
 
     def test_only_a_chat_completion_needs_choices(self):
         for reply in {"choices": None}, {"choices": []}, {"code": 500}:

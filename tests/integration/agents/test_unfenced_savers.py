@@ -42,6 +42,7 @@ class UnfencedSaverTest(EffectTestCase):
 
     def assert_pays(self, orders, *, catches_errors, **config):
         def new_graph(held):
+            held.allow_skipping()  # this saver does not stand for the refunds that it has saved
             tools = ToolNode([self.new_refund(held)], handle_tool_errors=catches_errors)
             builder = StateGraph(MessagesState).add_node(tools)
             builder.add_conditional_edges(START, lambda _: [Send("tools", each) for each in asked])
