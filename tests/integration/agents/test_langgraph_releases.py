@@ -16,6 +16,7 @@ from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import GiveUp, langgraph_internals, retry
 from leasekit.agents import current
+from leasekit.langgraph import fenced
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 
@@ -126,9 +127,13 @@ class RetriedNodeTest(TurnTestCase):
 
 
 class OldReleaseTest(TurnTestCase):
-    def test_turn_and_step_in_a_node_are_refused_until_the_upgrade(self):
+    def test_work_is_refused_until_the_upgrade(self):
         graph = in_sequence(lambda _: current().effect("mail", self.calls.append)).compile()
-        jobs = {"turn": self.handler, "node": lambda held: graph.invoke({"log": []})}
+        jobs = {
+            "turn": self.handler,
+            "fenced": lambda held: fenced(self.saver, held) and None,
+            "node": lambda held: graph.invoke({"log": []}),
+        }
         forget_version = langgraph_internals.find_old_version.cache_clear
         self.addCleanup(forget_version)
         forget_version()

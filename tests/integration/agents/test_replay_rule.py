@@ -72,6 +72,11 @@ class GraphTest(TurnTestCase):
         self.builder = in_sequence(subgraph, failing_once(self.acting("b")))
         self.assert_resumes("a", "b")
 
+    def test_saved_node_of_a_subgraph_stands_for_its_act(self):
+        subgraph = in_sequence(self.acting("a"), failing_once(self.acting("b"))).compile()
+        self.builder = in_sequence(subgraph, self.acting("c"))
+        self.assert_resumes("a", "b", "c")
+
     def test_saved_task_stands_for_its_subgraph_while_another_call_of_it_runs(self):
         nodes = {"a": self.acting("a"), "b": failing_once(self.acting("b"))}
 
@@ -159,11 +164,17 @@ class GraphTest(TurnTestCase):
         self.assertRaisesRegex(GiveUp, "question", self.run_turn, "answer", Command(resume="yes"))
         self.assertEqual(self.acts, ["question"])
 
-    def test_node_that_skips_its_act_is_not_saved(self):
+    def test_next_node_does_not_act_after_one_that_has_skipped_its_act(self):
         self.assertRaises(OSError, self.run_nodes, failing_once(self.acting("refund")))
         with self.assertRaisesRegex(GiveUp, "replay required"):
             self.run_nodes(lambda state: None, self.acting("voucher"))
         self.assertEqual(self.acts, ["refund"])
+
+    def test_checkpoint_after_a_node_that_has_skipped_its_act_is_refused(self):
+        self.assertRaises(OSError, self.run_nodes, failing_once(self.acting("refund")))
+        self.builder = in_sequence(lambda state: None, failing_once(), self.acting("voucher"))
+        with self.assertRaisesRegex(GiveUp, "checkpoint was not saved"):
+            self.run_turn("job", durability="sync")
 
     def test_node_that_was_replayed_after_a_lost_checkpoint_stands_for_its_act(self):
         def losing_checkpoints(after):
