@@ -42,7 +42,7 @@ class HolderState:
         transactions: The latest fenced transaction of each driver connection, by its identity.
         open_transactions: Those that the work must have ended before it completes.
         lock_ids: PostgreSQL's ID of the latest transaction that got the lock on each connection.
-        scope: Determines the operation IDs. The first `record_once` call reads it.
+        scope: Determines the operation IDs. The first call that needs it reads it.
         used_steps: Each database and step of `record_once` since the work could have started again.
         read_databases: Those whose earlier steps of `record_once` the replay rule has got.
         step_watchers: By thread, what each turn does before `record_once` records a step.

@@ -161,10 +161,7 @@ INSERT_OPERATION: Final[Mapping[str, str]] = {
     "sqlite": _INSERT_OPERATION + "RETURNING NULL",
     "postgresql": _INSERT_OPERATION + "RETURNING txid_current()",
 }
-LIST_OPERATIONS: Final = """
-SELECT step FROM leases_operation
-WHERE name = {name} AND generation = {generation} AND installation = {installation}
-"""
+LIST_OPERATIONS: Final = "SELECT step, id FROM leases_operation WHERE name = {name}"
 TURN_PREFIX: Final = "turn of "  # of the step that a turn records
 
 # ---- `prune`. The caller appends a parenthesized list to the statements that end in IN.

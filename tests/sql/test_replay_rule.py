@@ -4,6 +4,7 @@ import time
 from contextlib import suppress
 
 from leasekit import GiveUp, forget
+from leasekit.sql import seal
 from tests.sql.support import SqlTestCase
 
 
@@ -50,6 +51,12 @@ class RecordOnceRuleTest(SqlTestCase):
         self.fail_after(self.effect("a"), "a")
         self.assert_stops(self.effect("a"), "b")
         self.assert_stops("a", "b")
+
+    def test_effect_after_a_fence_does_not_replace_a_step(self):
+        self.fail_after("a")
+        self.assert_stops(
+            lambda held: self.app.call(seal, held), lambda held: held.effect("b", self.fail)
+        )
 
     def test_replayed_effect_stands_for_the_steps_inside_it(self):
         self.fail_after("a", self.effect("outer", "b"))

@@ -30,8 +30,9 @@ ACCEPT_DEPARTURE_ADVICE: Final = (
     "or accept the new path, whose calls then act in addition to the skipped ones"
 )
 SKIPPING_ADVICE: Final = (
-    "if the work skips or reorders steps on purpose, add held.allow_skipping() or "
-    "`leases effect --allow-skipping`, and run it again; that would repeat a generated step"
+    "if the work skips or reorders steps on purpose, add held.allow_skipping(), or pass "
+    "--allow-skipping to every `leases effect`, and run it again; that would repeat a generated "
+    "step"
 )
 MAX_VALUE_LINES: Final = 3  # of a payload or result on a terminal
 MAX_SETTLED_STEPS: Final = 10  # on a terminal

@@ -67,6 +67,15 @@ class GraphTest(TurnTestCase):
         self.builder.add_conditional_edges(START, lambda state: self.acting("a")(state) or "n")
         self.assert_resumes("a", "b")
 
+    def test_node_whose_edge_has_failed_runs_again(self):
+        def node(state):
+            self.acting("a")(state)
+            return {"log": ["a"]}
+
+        self.builder = in_sequence(node).add_node("n1", self.acting("b"))
+        self.builder.add_conditional_edges("n0", failing_once(lambda state: "n1"))
+        self.assert_resumes("a", "b")
+
     def test_saved_node_stands_for_a_subgraph_without_a_saver(self):
         subgraph = in_sequence(self.acting("a")).compile(checkpointer=False)
         self.builder = in_sequence(subgraph, failing_once(self.acting("b")))
