@@ -1,34 +1,18 @@
 """`leases effect` and `leases resolve`, and what the other subcommands say about effects."""
 
-import json
 import os
 import shlex
 import signal
 import sys
 
 from leasekit.backends.urls import DB_VARIABLE
-from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest, patched_leases
+from tests.cli.effects import EFFECT, EffectCommandTestCase
+from tests.support.commands import LEASES, TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
-EFFECT = shlex.join([*LEASES, "effect"])
 SEND = "sh -c 'echo $LEASE_KEY >> calls; echo receipt'"
 SEND_AND_FAIL = "sh -c 'echo $LEASE_KEY >> calls; echo partial; exit 3'"
-
-
-class EffectCommandTestCase(CommandTest):
-    def run_once(self, script, *options, name="job"):
-        return self.run_in_process("run", "--once", *options, "--", name, "--", "sh", "-c", script)
-
-    def work(self, script, *options):
-        return self.run_in_process("work", "--attempts", "1", *options, "sh", "-c", script)
-
-    def calls(self):
-        path = self.folder / "calls"
-        return path.read_text().split() if path.exists() else []
-
-    def jobs(self):
-        return json.loads(self.run_in_process("status", "--json", "--done")[1])["jobs"]
 
 
 @slow

@@ -3,7 +3,7 @@
 import json
 import shlex
 
-from tests.cli.test_effect_command import EFFECT, EffectCommandTestCase
+from tests.cli.effects import EFFECT, EffectCommandTestCase
 from tests.support.commands import patched_leases
 from tests.support.slow import slow
 

@@ -15,6 +15,8 @@ PROGRAM = "Call a function"
 SDK = "Turn off an SDK's retries"
 CHECK = "Confirm an earlier call"
 NOT_PERFORMED = "Report that nothing happened"
+REPLAY_RULE = "Keep a retry on its path"
+SKIPPING = "Allow skipping"
 JOB = "invoice/45"
 KEYS_DIGEST = re.compile(r"(?<=--keys )[0-9a-f]{8}\b")  # random, as the keys are
 KEY = re.compile("[0-9a-f]{32}")
@@ -25,8 +27,8 @@ class EffectsGuideTest(ExampleTest):
         super().setUp()
         self.mail = mock.Mock()
 
-    def load(self, heading, name):
-        namespace = {"mail": self.mail}
+    def load(self, heading, name, **names):
+        namespace = {"mail": self.mail, **names}
         exec(blocks_by_heading(PAGE, "python")[heading], namespace)
         return namespace[name]
 
@@ -46,12 +48,23 @@ class EffectsGuideTest(ExampleTest):
         return result(JOB, db=self.db)
 
     def test_every_python_block_has_a_test(self):
-        headings = [PROGRAM, NOT_PERFORMED, SDK, CHECK]
+        headings = [PROGRAM, NOT_PERFORMED, SDK, REPLAY_RULE, SKIPPING, CHECK]
         self.assertEqual(list(blocks_by_heading(PAGE, "python")), headings)
 
     @slow
-    def test_program_prints_what_its_comments_say(self):
-        self.check_program(blocks_by_heading(PAGE, "python")[PROGRAM])
+    def test_programs_print_what_their_comments_say(self):
+        blocks = blocks_by_heading(PAGE, "python")
+        self.check_program(f"{blocks[PROGRAM]}\n{blocks[REPLAY_RULE]}")
+
+    def test_loop_that_skips_its_finished_items_mails_each_once(self):
+        orders = [mock.Mock(id=number) for number in range(2)]
+        first_listing = iter(mock.Mock(side_effect=[orders[0], OSError]), None)
+        listings = mock.Mock(side_effect=[first_listing, orders[1:]])
+        handler = self.load(SKIPPING, "mail_orders", list_unmailed_orders=listings)
+        self.mail.send.return_value = None
+        self.assertEqual(self.fail_once(handler, "OSError"), "given up")
+        self.finish(handler)
+        self.assertEqual([each.args[0] for each in self.mail.send.call_args_list], orders)
 
     def test_check_confirms_a_call_but_never_permits_another(self):
         send_invoice = self.load(CHECK, "send_invoice")
@@ -94,7 +107,7 @@ class EffectsGuideTest(ExampleTest):
         # test_manual.py checks the `console` blocks, but this excerpt shows a random key.
         _, make_unknown, _ = code_blocks(PAGE, "console")
         self.run_session(make_unknown)
-        documented, _ = code_blocks(PAGE, "text")
+        documented, _ = code_blocks(PAGE, "text")[1:]
         printed = KEY.sub("", self.shell(f"leases status {JOB}"))
         self.check_output(printed, f"...{KEY.sub('', documented)}...")
 
@@ -103,6 +116,6 @@ class EffectsGuideTest(ExampleTest):
         send = mock.Mock(side_effect=ConnectionRefusedError("mail is down"))
         add(*(f"welcome/{number}" for number in range(1, 51)), db=self.db)
         work(lambda held: held.effect("mail", send), attempts=1, db=self.db)
-        _, documented = code_blocks(PAGE, "text")
+        _, documented = code_blocks(PAGE, "text")[1:]
         printed = KEYS_DIGEST.sub("", self.run_in_process("status")[1])
         self.check_output(printed, f"...{KEYS_DIGEST.sub('', documented)}...")

@@ -84,10 +84,6 @@ class PythonExamplesTest(ExampleTest):
         self.check_program("\n".join(code_blocks("docs/guides/tools.md", "python")))
 
     @slow
-    def test_replay_guide(self):
-        self.check_page("docs/guides/replay.md")
-
-    @slow
     def test_queue_guide(self):
         self.check_page("docs/guides/queue.md")
 

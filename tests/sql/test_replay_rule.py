@@ -4,7 +4,6 @@ import time
 from contextlib import suppress
 
 from leasekit import GiveUp, forget
-from leasekit.sql import seal
 from tests.sql.support import SqlTestCase
 
 
@@ -55,7 +54,7 @@ class RecordOnceRuleTest(SqlTestCase):
     def test_effect_after_a_fence_does_not_replace_a_step(self):
         self.fail_after("a")
         self.assert_stops(
-            lambda held: self.app.call(seal, held), lambda held: held.effect("b", self.fail)
+            lambda held: self.app.call("seal", held), lambda held: held.effect("b", self.fail)
         )
 
     def test_replayed_effect_stands_for_the_steps_inside_it(self):
