@@ -48,6 +48,7 @@ class Conversations:
         self._requests: dict[str, int] = {}  # the tick of the latest one with each history
         self._first_replies: dict[str, int] = {}  # by the keys of each reply in the conversation
         self._openings: dict[object, int] = {}  # the tick of the first reply to each
+        self._kept: set[str] = set()  # the server's conversations that have had a reply
 
     def note_request(self, request: ParsedRequest, *, is_retry: bool) -> None:
         """Note a request. An SDK's own retry continues a call that has begun earlier."""
@@ -59,12 +60,16 @@ class Conversations:
         tick = self.find_first_reply(request) if request.latest_outputs else next(ticks)
         for key in filter(None, keys):
             self._first_replies.setdefault(key, tick)
-        if request.find_opening() == request.history:
-            self._openings.setdefault((request.outline, *place.enclosing), next(ticks))
+        # Only its first request opens a conversation that the server keeps.
+        kept = request.kept_conversation
+        if request.find_opening() == request.history and kept not in self._kept:
+            self._openings.setdefault(_name_opening(request, place), next(ticks))
+        if kept:
+            self._kept.add(kept)
 
     def find_equal_opening(self, request: ParsedRequest, place: Place) -> int:
         """Return when an equal request in the same steps has opened a run, or 0 if none has."""
-        return self._openings.get((request.outline, *place.enclosing), 0)
+        return self._openings.get(_name_opening(request, place), 0)
 
     def find_opening(self, request: ParsedRequest) -> int:
         """Return when the run of a request began, with the user's latest text."""
@@ -73,6 +78,10 @@ class Conversations:
     def find_first_reply(self, request: ParsedRequest) -> int:
         """Return when a request's conversation got its first call, or 0 if that is unknown."""
         return self._first_replies.get(request.continues, 0)
+
+
+def _name_opening(request: ParsedRequest, place: Place) -> object:
+    return request.outline, frozenset(request.parts.items()), *place.enclosing
 
 
 def to_words(value: object) -> str:

@@ -5,7 +5,7 @@ Every function here can be repeated after an error.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
@@ -52,6 +52,8 @@ def begin(session: Session, call: Call) -> Effect:
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Try to record the result of an intent, and return a row with the result that stands."""
     own = intent._replace(may_repeat=call.may_repeat) if intent.call_id == call.id else intent
+    if call.has_unplaced_acts or intent.call_id != call.id:  # `check` has not seen the function
+        own = own.with_unplaced_acts()
     transition = partial(transitions.record, intent=own, result=result)
     effect = _update_expected(session, call, intent, transition)
     if effect and (effect.key, effect.state) == (intent.key, "done"):
@@ -89,12 +91,6 @@ def detach_act(session: Session, caller: Caller, step: str) -> None:
     update_step(session, caller.name, step, partial(transitions.detach_act, caller=caller), caller)
 
 
-def note_unplaced_act(session: Session, caller: Caller, step: str) -> None:
-    """Set the field `has_unplaced_acts` of a step. Raise LeaseLost for a stale caller."""
-    transition = partial(transitions.note_unplaced_act, caller=caller)
-    update_step(session, caller.name, step, transition, caller)
-
-
 def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> None:
     """Try to clear the intent of a call that had no effect."""
     transition = partial(transitions.withdraw, call=call, refusal=refusal)
@@ -129,7 +125,11 @@ def add_positions(session: Session, call: Call, positions: Mapping[str, list[int
 
 def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
     """Return each step of a name. One without a binding gets UNKNOWN_BINDING."""
-    rows = session.read((sql.LIST_CALL_IDS, {"name": name})).results[0]
+    return parse_bound_steps(session.read((sql.LIST_CALL_IDS, {"name": name})).results[0])
+
+
+def parse_bound_steps(rows: Iterable[Row]) -> dict[str, BoundStep]:
+    """Like `read_bound_steps`, for the rows of LIST_CALL_IDS."""
     return {
         step: BoundStep._make((*fields, stored_format.decode(column)[1] or UNKNOWN_BINDING))
         for step, *fields, column in rows

@@ -24,7 +24,7 @@ from leasekit import (
     retry,
 )
 from leasekit.agents import current, tool
-from leasekit.effects import replay_rule, store
+from leasekit.effects import replay_rule, store, stored_format
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -325,13 +325,15 @@ class PathTest(RuleTestCase):
 
 
 class UnmarkedStepTest(RuleTestCase):
-    """Up to 0.27.0, the row of an effect has only the ID of its call."""
+    """Up to 0.27.0, a row has only the ID of its call, and the arguments of a tool."""
 
     def fail_as_earlier_release(self, *path):
         self.fail_after(*path)
         for step, column in self.rows("SELECT step, call_id FROM leases_effect"):
-            call_id = column.partition(" ")[0]
-            self.execute(f"UPDATE leases_effect SET call_id = '{call_id}' WHERE step = '{step}'")
+            call_id, bound = stored_format.decode(column)
+            old = stored_format.Binding(bound.digests) if bound.digests else None
+            value = stored_format.encode(call_id, old)
+            self.execute(f"UPDATE leases_effect SET call_id = '{value}' WHERE step = '{step}'")
 
     def test_replay_stands_only_for_the_steps_that_the_history_shows_inside_it(self):
         self.fail_as_earlier_release(self.around("a"), "refund")
@@ -348,6 +350,27 @@ class UnmarkedStepTest(RuleTestCase):
         retry("job")
         self.attempt(self.around("a"), "b")
         self.assert_done("a", "b")
+
+    def test_call_that_was_refused_after_its_own_act_runs_again(self):
+        def outer(key):
+            self.act("a")
+            if current().epoch == 1:
+                raise NotPerformed
+
+        self.fail_as_earlier_release(catching(lambda: current().effect("outer", outer)))
+        self.attempt(lambda: current().effect("outer", outer), "b")
+        self.assert_done("a", "b")
+
+    def test_repeatable_tool_with_a_key_is_required_once_it_is_called(self):
+        @tool(once_per=["order"], key="key", repeat=True)
+        def pay(order, key):
+            self.calls.append(order)
+
+        self.fail_as_earlier_release(self.around(lambda: pay("nested")), lambda: pay("42"))
+        self.assert_stops(self.around(), lambda: pay(42), reason="42\"\\)';")
+        retry("job")
+        self.attempt(self.around(), lambda: pay("42"), lambda: pay("43"))
+        self.assert_done("nested", "42", "43")
 
     def test_departure_can_be_accepted(self):
         self.fail_as_earlier_release("refund")

@@ -62,6 +62,15 @@ class RecordOnceRuleTest(SqlTestCase):
         self.attempt("a", self.effect("outer", "b"), "c")
         self.assertEqual(self.items(), ["a", "b", "c"])
 
+    def test_effect_that_check_has_confirmed_stands_for_the_steps_inside_it(self):
+        def outer(held):
+            held.effect("outer", lambda key: self.app.write_once(held, "a") / 0, check=str)
+
+        self.assertRaises(ZeroDivisionError, self.attempt, outer)
+        self.fail_after(outer, "b")
+        self.attempt(outer, "b", "c")
+        self.assertEqual(self.items(), ["a", "b", "c"])
+
     def test_steps_of_a_forgotten_name_are_not_required(self):
         self.attempt("a")
         forget("job")

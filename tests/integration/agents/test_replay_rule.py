@@ -8,7 +8,7 @@ from langgraph.func import entrypoint, task
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
-from leasekit import GiveUp, retry
+from leasekit import GiveUp, hold, retry
 from leasekit.agents import current, tool
 from leasekit.langgraph import fenced
 from leasekit.sql import create_tables, fence, record_once
@@ -208,8 +208,17 @@ class GraphTest(TurnTestCase):
 
             return node
 
-        self.builder = in_sequence(record("a"), failing_once(record("b")), record("c"))
-        self.assert_resumes("a", "b", "c")
+        def under_inner_hold(held):
+            with hold("chat") as chat:
+                graph = self.builder.compile(fenced(self.saver, chat))
+                graph.invoke({"log": []} if held.epoch == 1 else None, CONFIG)
+
+        for name, handler in ("turn", self.handler), ("inner hold", under_inner_hold):
+            self.acts.clear()
+            self.builder = in_sequence(record("a"), failing_once(record("b")), record("c"))
+            self.assertRaises(OSError, self.run_job, handler, name=name)
+            self.run_job(handler, name=name)
+            self.assertEqual(self.acts, ["a", "b", "c"])
 
     def calling_tasks(self, *steps):
         def node(state):
@@ -224,6 +233,15 @@ class GraphTest(TurnTestCase):
         retry("job")
         self.run_nodes(self.calling_tasks("refund", "mail"))
         self.assertEqual(self.acts, ["refund", "mail"])
+
+    def test_replayed_call_stands_for_the_saved_task_inside_it(self):
+        def node(state):
+            current().effect("outer", lambda key: self.calling_tasks("a")(state))
+            fail(state)
+            self.acting("b")(state)
+
+        fail, self.builder = failing_once(), in_sequence(node)
+        self.assert_resumes("a", "b")
 
     def test_retry_policy_does_not_repeat_the_task_of_an_earlier_turn(self):
         def node(state):

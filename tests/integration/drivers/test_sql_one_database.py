@@ -13,7 +13,7 @@ from psycopg import IsolationLevel
 from sqlalchemy import NullPool
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from leasekit import Cancelled, LeaseLost, add, cancel, forget, history, hold, status, work
+from leasekit import Cancelled, GiveUp, LeaseLost, add, cancel, forget, history, hold, status, work
 from leasekit.backends.retry import is_transient
 from leasekit.backends.shared_session import SharedSession
 from leasekit.errors import SchemaTooNew, ServerError
@@ -54,6 +54,18 @@ class OneConnectionMixin:
         forget("job")
         with self.hold(once=True) as held, no_second_connection():
             self.assertIs(self.app.write_once(held, "step"), True)
+
+    def test_retry_checks_its_path_without_a_second_connection(self):
+        def write_once(step):
+            with no_second_connection():
+                return self.app.write_once(held, step)
+
+        with self.failing_hold() as held:
+            held.effect("mail to é", lambda key: write_once("inside"))
+        with self.assertRaisesRegex(GiveUp, "mail to é"), self.hold(once=True) as held:
+            held.require_replay(wait=0)
+            write_once("credit")
+        self.assertEqual(self.items(), ["inside"])
 
 
 class ReadCommittedTest(OneConnectionMixin, PostgresMixin, test_sql_postgres.ScheduleTest):

@@ -174,6 +174,7 @@ class ScheduleTest(PostgresApplicationMixin, OperationTestCase):
         with self.failing_hold() as earlier:
             self.app.write_once(earlier, "step")
         with self.losing_hold(once=True) as stale:
+            stale.allow_skipping()
             self.app.call("seal", stale)
             self.app.call("fence", stale)
             self.app.call("record_once", stale, "other")  # which reads the scope while it can
