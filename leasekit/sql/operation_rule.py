@@ -19,9 +19,8 @@ SOURCE: Final = "record_once"
 MARK: Final = Act([ANY_STEP, ANY_SAVER], None, ())
 
 
-async def require(gate: WriteGate, steps: Iterable[str], *, is_async: bool) -> None:
+def require(gate: WriteGate, steps: Iterable[str]) -> None:
     """Let the rule require the steps that the earlier attempts have committed."""
-    await steps_of(gate).load(StepCall(gate, "", "", may_repeat=True, is_async=is_async))
     steps_of(gate).acts.add(dict.fromkeys(map(_name_act, steps), MARK))
 
 

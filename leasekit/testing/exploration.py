@@ -15,7 +15,7 @@ from leasekit.testing.tracing import MAX_VISITS
 
 # Imported on first use, which would be in every worker.
 WORKER_MODULES: Final = (
-    "leasekit.holds.effect",
+    "leasekit.effects.functions",
     "leasekit.tools.wrapper",
     "leasekit.output.publish",
     "leasekit.sql",

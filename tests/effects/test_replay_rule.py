@@ -332,7 +332,7 @@ class UnmarkedStepTest(RuleTestCase):
         for step, column in self.rows("SELECT step, call_id FROM leases_effect"):
             call_id, bound = stored_format.decode(column)
             old = stored_format.Binding(bound.digests) if bound.digests else None
-            value = stored_format.encode(call_id, old)
+            value = stored_format.encode(call_id, old).replace("{", "{{").replace("}", "}}")
             self.execute(f"UPDATE leases_effect SET call_id = '{value}' WHERE step = '{step}'")
 
     def test_replay_stands_only_for_the_steps_that_the_history_shows_inside_it(self):
