@@ -435,6 +435,21 @@ class SharedStepTest(RuleTestCase):
         self.attempt(catching(self.around(switch, crash)), self.around(switch))
         self.assert_done(1, 0)
 
+    def test_parallel_duplicate_is_replayed_even_if_the_others_have_ended(self):
+        @tool(once_per=["to"])
+        def send(to):
+            self.calls.append(to)
+
+        def handler(held):
+            send("first")
+            with ThreadPoolExecutor(1) as pool:
+                for to in "aba":
+                    pool.submit(copy_context().run, send, to).result()
+            send("a")
+
+        self.run_job(handler)
+        self.assertEqual(self.calls, ["first", "a", "b"])
+
     def test_parallel_duplicate_is_replayed(self):
         @tool(once_per=["to"])
         async def send(to):
