@@ -56,7 +56,8 @@ def _find_gate(tool: str) -> WriteGate:
     if work := enclosing_work.get():
         return gate_of(work[-1])
     error = _report_missing_work(f"the tool {tool}")
-    gates = [each for each in running_gates.copy() if each.pid == os.getpid()]
+    found = filter(None, (each() for each in running_gates.valuerefs()))
+    gates = [each for each in found if each.pid == os.getpid() and each.client.needs_renewal()]
     if len(gates) == 1:
         ActiveCall(gates[0].calls, tool).decide(error)
     raise error

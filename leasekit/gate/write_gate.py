@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextvars import copy_context
 from functools import partial
 from typing import Any, Final, Literal, Protocol, TypeVar
+from weakref import WeakValueDictionary
 
 from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
@@ -28,7 +29,8 @@ WriteCounts = dict[Any, tuple[Any, int]]  # by transaction: its rows, and its un
 _Result = TypeVar("_Result")
 
 # Of the jobs and the holds with `once` whose code is running, except for those inside another.
-running_gates: Final[dict[WriteGate, None]] = {}
+# A signal handler's exception can keep one from being removed.
+running_gates: Final[WeakValueDictionary[int, WriteGate]] = WeakValueDictionary()
 
 
 class WriteCounter(Protocol):
@@ -140,7 +142,7 @@ class WriteGate:
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
         self.calls.close(Phase.ENDED)
-        running_gates.pop(self, None)
+        running_gates.pop(id(self), None)
         self.calls.shared_tools.clear()  # they refer to this object, as does the next
         self.prepare_end_checks = None
         checks, self.end_checks = self.end_checks.copy(), {}
