@@ -3,7 +3,7 @@
 import time
 from contextlib import suppress
 
-from leasekit import GiveUp, forget
+from leasekit import GiveUp, NotPerformed, forget
 from tests.sql.support import SqlTestCase
 
 
@@ -70,6 +70,20 @@ class RecordOnceRuleTest(SqlTestCase):
         self.fail_after(outer, "b")
         self.attempt(outer, "b", "c")
         self.assertEqual(self.items(), ["a", "b", "c"])
+
+    def test_effect_that_was_refused_after_its_own_step_runs_again(self):
+        def outer(held):
+            def function(key):
+                self.app.write_once(held, "a")
+                if held.epoch == 1:
+                    raise NotPerformed
+
+            self.app.call("seal", held)
+            held.effect("outer", function)
+
+        self.assertRaises(NotPerformed, self.attempt, outer)
+        self.attempt(outer, "b")
+        self.assertEqual(self.items(), ["a", "b"])
 
     def test_steps_of_a_forgotten_name_are_not_required(self):
         self.attempt("a")
