@@ -185,7 +185,8 @@ class EffectTest(RoundTripTestCase):
         counts = []
         add("job")
         self.work(run_steps)
-        self.assertEqual(counts, [[3, 2, 2], [2, 1, 1]])  # the first step also reads the scope
+        # The first step also reads the scope and, in a retry, the steps that it must reach.
+        self.assertEqual(counts, [[3, 2, 2], [3, 1, 1]])
         with self.hold("hold") as held:
             run_steps(held)
         self.assertEqual(counts[2][1:], [2, 2])
