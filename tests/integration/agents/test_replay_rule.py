@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from unittest import mock
 
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.func import entrypoint, task
@@ -10,11 +11,12 @@ from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import GiveUp, hold, retry
 from leasekit.agents import current, tool
+from leasekit.holds.held import gate_of
 from leasekit.langgraph import fenced
 from leasekit.sql import create_tables, fence, record_once
 from leasekit.testing import Violation, check_replay
 from tests.integration.agents.graphs import CONFIG
-from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence
+from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence, reply
 from tests.integration.support.backend import PostgresMixin
 
 POLICY = RetryPolicy(retry_on=OSError, initial_interval=0, jitter=False)
@@ -219,6 +221,13 @@ class GraphTest(TurnTestCase):
             self.assertRaises(OSError, self.run_job, handler, name=name)
             self.run_job(handler, name=name)
             self.assertEqual(self.acts, ["a", "b", "c"])
+
+    def test_saver_can_be_fenced_inside_the_work_of_a_parent_process(self):
+        with hold("parent", once=True) as parent, mock.patch.object(gate_of(parent), "pid", 0):
+            self.assertRaisesRegex(RuntimeError, "forked child", gate_of, parent)
+            with hold("chat") as chat:
+                graph = in_sequence(reply).compile(fenced(self.saver, chat))
+                self.assertEqual(graph.invoke({"log": ["a"]}, CONFIG), {"log": ["a", "re: a"]})
 
     def calling_tasks(self, *steps):
         def node(state):
