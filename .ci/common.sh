@@ -38,12 +38,6 @@ finish_idle_check() {
     return $status
 }
 
-has_history() {
-    local commits
-    commits=$(python3 -c 'from tests.support.releases import COMMITS; print(*COMMITS.values())') &&
-        git show --no-patch $commits &> /dev/null
-}
-
 # code_blocks LANGUAGE FILE: print a Markdown file's fenced blocks in one language.
 code_blocks() { awk -v start='```'"$1" '$0 == start { on = 1; next } /^```$/ { on = 0 } on' "$2"; }
 

@@ -34,8 +34,6 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
-        with:
-          fetch-depth: 0 # the tests run earlier releases
       - uses: actions/setup-python@v6
         with:
           # The last one becomes python3, and is the version that the pins are for.
@@ -59,8 +57,6 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
-        with:
-          fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}

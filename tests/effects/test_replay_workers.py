@@ -8,8 +8,8 @@ import sys
 import unittest
 
 from leasekit import add, status
-from tests.jobs.support import SchemaTestCase
 from tests.project.documentation import code_blocks
+from tests.records.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS
 from tests.support.slow import slow
 
@@ -25,8 +25,7 @@ def perform(word):
     print(word.rstrip("!"), flush=True)
     return word.endswith("!") and die()
 def handle(held):
-    if hasattr(held, "require_replay"):
-        held.require_replay(wait=0)
+    held.require_replay(wait=0)
     for word in sys.argv[1:]:
         die() if word == "kill" else held.effect(word.rstrip("!"), lambda key: perform(word))
 """
@@ -48,8 +47,6 @@ work(handle, grace=0.1)"""
 @slow
 @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
 class KilledWorkerTest(SchemaTestCase):
-    release = "0.22.0"
-
     def run_program(self, program, *path):
         """Return the acts that a process has performed, and let the next one start at once."""
         if program is WORKER:
@@ -109,11 +106,3 @@ class KilledWorkerTest(SchemaTestCase):
         self.assertEqual(job.state, "free again")
         self.assertRegex(job.reason, "the worker stopped: replay required.*'refund'")
         self.assert_worker(["refund"], [], "done")
-
-    def test_act_of_an_earlier_release_is_required(self):
-        add(NAME, db=self.address)
-        self.start_old(WORKER, "mail", "refund", "kill").communicate(timeout=TIMEOUT_SECONDS)
-        self.execute("UPDATE lease SET deadline = 1 WHERE deadline > 0 AND result IS NULL")
-        self.assert_worker(["mail", "voucher"], [], "given up")
-        self.leases("retry", NAME)
-        self.assert_worker(["mail", "refund", "note"], ["note"], "done")

@@ -23,7 +23,6 @@ from run_experiment import (
     write_atomically,
 )
 from tests.support.core import PROJECT_ROOT
-from tests.support.releases import extract_release
 from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
@@ -245,20 +244,6 @@ class CheckResultsTest(unittest.TestCase):
             self.assertEqual(self.check(recorded, "fenced"), (0, ["REPRODUCED: archive (fenced)"]))
             recorded["scenarios"]["fenced"]["events"].pop()
             self.assertEqual(self.check(recorded, "fenced")[0], 1, part)
-
-    @slow
-    def test_file_of_the_previous_release_passes_and_may_lack_nothing_else(self):
-        old = json.loads((extract_release("0.21.0") / "results.json").read_text(encoding="utf-8"))
-        newer = [f"scenarios.{name}" for name in self.actual["scenarios"]][len(old["scenarios"]) :]
-        verdict = "REPRODUCED: archive (in part; not in the file: {})"
-        self.assertEqual(self.check(old), (0, [verdict.format(", ".join(newer))]))
-        del old["guarantees"]
-        self.assertEqual(self.check(old)[0], 1)
-        old["left_out"] = {"guarantees": "it is not here"}
-        self.assertEqual(self.check(old), (0, [verdict.format(", ".join(["guarantees", *newer]))]))
-        for scenario in {"fenced": None}, {"namesake": {"lease": []}}:
-            scenarios = {name: each for name, each in (old["scenarios"] | scenario).items() if each}
-            self.assertEqual(self.check({**old, "scenarios": scenarios})[0], 1, scenario)
 
 
 class FormatJsonTest(unittest.TestCase):

@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import subprocess
 import sys
 import unittest
 from contextlib import ExitStack, suppress
@@ -15,14 +14,8 @@ from leasekit.lease.client import LeaseClient
 from leasekit.output.publish import StagedFile
 from tests.support.commands import LEASES, ROOT
 from tests.support.holds import HoldTestCase, clock_ahead, write_output
-from tests.support.releases import LATEST_RELEASE, extract_release
 from tests.support.slow import slow
 
-PUBLISH = """
-import sys, leasekit
-with leasekit.hold("b", output=sys.argv[1], db=sys.argv[2]) as held:
-    held.output.write_text("B")
-"""
 on_linux = unittest.skipUnless(sys.platform == "linux", "it requires Linux")
 
 
@@ -149,15 +142,6 @@ class StaleHolderTest(RecreatedStagingTestCase):
                 write_output(held, "B")
 
         self.assert_refused_after(publish_edit)
-        self.assert_only_file("B")
-
-    @slow
-    def test_successor_of_the_latest_release_is_kept(self):
-        environment = {**os.environ, "PYTHONPATH": str(extract_release(LATEST_RELEASE))}
-        command = [sys.executable, "-c", PUBLISH, self.file, self.other_db]
-        self.assert_refused_after(
-            lambda: subprocess.run(command, cwd=self.folder, env=environment, check=True)
-        )
         self.assert_only_file("B")
 
     def test_directory_that_is_created_again_just_before_the_rename_is_not_published(self):

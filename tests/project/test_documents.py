@@ -21,7 +21,6 @@ import run_experiment
 from experiment.report import markdown
 from leasekit.__main__ import SUBCOMMANDS, main
 from tests.support.core import PROJECT_ROOT
-from tests.support.releases import RELEASES
 from tests.support.slow import slow
 
 SOURCE_DIRECTORIES = (
@@ -258,13 +257,6 @@ class CrossReferencesTest(unittest.TestCase):
             name = path.relative_to(PROJECT_ROOT / "docs").as_posix()
             if name != "README.md":
                 self.assertIn(f"({name})", index)
-
-    def test_manual_cites_only_released_versions(self) -> None:
-        first_unsafe = "0.3.0"  # a warning names every version with the fault
-        known = {*RELEASES, leases.__version__, first_unsafe}
-        for path in PROJECT_ROOT.glob("docs/**/*.md"):
-            cited = re.findall(r"(?<![\d.])0\.\d+\.0\b", path.read_text(encoding="utf-8"))
-            self.assertEqual({*cited} - known, set(), path.name)
 
     @slow
     def test_link_anchors_match_headings(self) -> None:

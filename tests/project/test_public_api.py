@@ -1,12 +1,8 @@
-"""The exports of every release still exist, and accept the same calls."""
+"""The documented names exist, and the exceptions behave alike."""
 
-import json
-import os
 import pickle
 import pkgutil
 import re
-import subprocess
-import sys
 import unittest
 from datetime import datetime, timezone
 from importlib.util import find_spec, module_from_spec
@@ -14,21 +10,9 @@ from pathlib import Path
 
 import leasekit
 import leases
-from tests.project.exports import describe
-from tests.support.commands import CommandTest
-from tests.support.holds import ROOT, TIMEOUT_SECONDS
+from tests.support.holds import ROOT
 from tests.support.queues import QueueTestCase
-from tests.support.releases import LATEST_RELEASE, RELEASES, extract_release
 from tests.support.slow import slow
-
-POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
-ANNOUNCED_CHANGES = ("leases:reconcile: margin has another default",)  # see upgrade.md
-KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
-
-
-def exports(root):
-    command = [sys.executable, ROOT / "tests/project/exports.py", root]
-    return json.loads(subprocess.check_output(command, timeout=TIMEOUT_SECONDS))
 
 
 def documented_names():
@@ -39,94 +23,6 @@ def documented_names():
             index = re.findall(r"(?m)^\*\*(?:Functions|Types|Exceptions|Constants):.*", text)
             for name in re.findall(r"\[`(\w+)`\]", " ".join(index)):
                 yield f"{module}:{name}"
-
-
-def released_help(*subcommand):
-    command = [sys.executable, "-m", "leasekit", *subcommand, "--help"]
-    return subprocess.check_output(
-        command,
-        cwd=extract_release(LATEST_RELEASE),
-        env={**os.environ, "NO_COLOR": "1"},
-        text=True,
-        timeout=TIMEOUT_SECONDS,
-    )
-
-
-def listed_options(help_text):
-    """Return the short and long options that start the entries of a subcommand's help."""
-    entries = re.findall(r"(?m)^  (-.*?)(?:  |$)", help_text)
-    return set(re.findall(r"(?<!\S)--?\w[\w-]*", " ".join(entries)))
-
-
-def incompatibilities(old, new):
-    """Yield each way in which the parameters `new` reject or change a call that `old` accepted."""
-    kinds = {name: kind for name, kind, _ in new}
-    defaults = {name: default for name, _, default in new}
-    positions = [name for name, kind, _ in new if kind in POSITIONAL]
-    for index, (name, kind, default) in enumerate(old):
-        forwarded = name not in kinds and "VAR_KEYWORD" in kinds.values()
-        if kind in KEYWORD and kinds.get(name) not in KEYWORD and not forwarded:
-            yield f"{name} is not a keyword"
-        absorbed = index >= len(positions) and "VAR_POSITIONAL" in kinds.values()
-        if kind in POSITIONAL and positions[index : index + 1] != [name] and not absorbed:
-            yield f"{name} has moved"
-        if kind.startswith("VAR_") and kind not in kinds.values():
-            yield f"*{name} is missing"
-        if default and " at 0x" not in default and defaults.get(name) != default and not forwarded:
-            yield f"{name} has another default"
-    required = {name for name, _, default in old if default is None}
-    for name, kind, default in new:
-        if default is None and not kind.startswith("VAR_") and name not in required:
-            yield f"{name} is required"
-
-
-class ReleasedExportsTest(unittest.TestCase):
-    """Modules that need psycopg are compared only if it is installed, as in `.ci/run agents`."""
-
-    maxDiff = None
-
-    def test_comparison_tells_breaking_changes_from_compatible_ones(self):
-        old = describe(lambda name, ttl=1: None)
-        for new, breaks in (
-            (lambda *names, ttl=1: None, True),
-            (lambda name, ttl=2: None, True),
-            (lambda name, wait=0, ttl=1: None, True),
-            (lambda name, ttl=1, *, db: None, True),
-            (lambda name, **options: None, True),
-            (lambda name, ttl=1, wait=0: None, False),
-            (lambda name, *arguments, **options: None, False),
-        ):
-            self.assertEqual(any(incompatibilities(old, describe(new))), breaks, describe(new))
-
-    @slow
-    def test_every_release_is_compatible(self):
-        current = exports(ROOT)
-        problems = []
-        for version in RELEASES:
-            old = exports(extract_release(version))
-            self.assertIn("leases:LeaseTable.claim", old)
-            for name, parameters in old.items():
-                if name not in current:
-                    problems.append(f"{version} {name} is missing")
-                elif parameters is not None:
-                    found = incompatibilities(parameters, current[name] or [])
-                    problems += [f"{version} {name}: {problem}" for problem in found]
-        self.assertEqual([each for each in problems if not each.endswith(ANNOUNCED_CHANGES)], [])
-        self.assertLessEqual({"leasekit.sql:fence", "leasekit.sql.coroutines:fence"}, set(old))
-
-
-@unittest.skipUnless(os.name == "posix", "some subcommands require POSIX")
-class ReleasedOptionsTest(CommandTest):
-    @slow
-    def test_every_subcommand_keeps_its_options(self):
-        (listing,) = re.findall(r"(?s)\nsubcommands:\n(.*?)\n\n", released_help())
-        subcommands = re.findall(r"(?m)^  (\w+)", listing)
-        self.assertEqual(len(subcommands), 17)
-        for subcommand in subcommands:
-            old_help = released_help(subcommand)
-            _, new_help, _ = self.run_in_process(subcommand, "--help")
-            self.assertIn("--help", listed_options(old_help))
-            self.assertLessEqual(listed_options(old_help), listed_options(new_help), subcommand)
 
 
 class DocumentedNamesTest(unittest.TestCase):

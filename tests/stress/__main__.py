@@ -16,7 +16,6 @@ from pathlib import Path
 from tests.stress.config import (
     HEALTHY_ROLES,
     IDLE_ROLES,
-    PROJECT_ROOT,
     ROLE_SETS,
     SERVICE_ROLES,
     SLOTS,
@@ -92,7 +91,6 @@ def parse_arguments():
         help="run one worker per ROLE instead of the full mix (%(choices)s)",
     )
     for option, default, description in (
-        ("--library", PROJECT_ROOT, "checkout to test (default: this one)"),
         ("--ram-dir", "/dev/shm", "directory on a RAM disk (default: %(default)s)"),
         ("--disk-dir", "/var/tmp", "directory on a disk (default: %(default)s)"),
     ):
@@ -101,8 +99,6 @@ def parse_arguments():
     options = parser.parse_args()
     if sys.platform != "linux":
         parser.error("the stress test requires Linux")
-    if not (options.library / "leases.py").is_file():
-        parser.error(f"leases.py not found in {options.library}")
     if options.postgres and options.journal:
         parser.error("--journal does not apply to --postgres")
     if {*IDLE_ROLES} & {*(options.roles or ())} and options.journal != "wal":
@@ -153,14 +149,13 @@ def main():
 
 
 def run_combinations(options, server):
-    library = options.library.resolve()
     journals = [options.journal] if options.journal else JOURNAL_MODES
     if server:
         journals = ["wal"]  # unused
     combinations = list(itertools.product(options.directories, journals))
     print(
         f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}, "
-        f"library {library}, seed {options.seed}, copies: {options.copies}"
+        f"seed {options.seed}, copies: {options.copies}"
     )
 
     total = Tally()
@@ -170,7 +165,6 @@ def run_combinations(options, server):
         label = "postgres" if server else f"{storage}/{journal}"
         config = RoundConfig(
             directory=str(options.directories[storage].resolve()),
-            library=str(library),
             journal_mode=JOURNAL_MODES[journal],
             seed=f"{options.seed}/{label}",
             copy_in_block=options.copies in ("all", "block"),

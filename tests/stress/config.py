@@ -55,7 +55,6 @@ class RoundConfig:
     """The settings of one round, which workers receive as JSON."""
 
     directory: str
-    library: str
     journal_mode: str
     seed: str
     copy_in_block: bool
@@ -75,20 +74,5 @@ class RoundConfig:
         return Path(self.directory, "published")
 
     @property
-    def library_has_results(self):
-        """Return whether the library is recent enough for service rounds."""
-        return Path(self.library, "leasekit", "queue", "results.py").exists()
-
-    @property
-    def library_has_handle(self):
-        """Return whether the library has `connect` and `leasekit.sql.add`."""
-        return Path(self.library, "leasekit", "sql", "adding.py").exists()
-
-    @property
     def has_idle_checkpoints(self):
-        module = Path(self.library, "leasekit", "backends", "idle_checkpoint.py")
-        return self.journal_mode == "wal" and module.exists()
-
-    @property
-    def library_has_history(self):
-        return Path(self.library, "leasekit", "events").exists()
+        return self.journal_mode == "wal"

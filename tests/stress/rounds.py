@@ -59,8 +59,7 @@ def run_service_round(config, seconds, tally, server=None):
         jobs = read_jobs(query)
         violations.extend(verify_service(records, jobs, read_files(config.output_directory)))
         violations.extend(check_orders(records, jobs, {name for (name,) in query(LIST_ORDERS)}))
-        if config.library_has_history:
-            violations.extend(check_counts(records, query, config.directory))
+        violations.extend(check_counts(records, query, config.directory))
         if violations:  # a temporary server does not outlive the run
             Path(config.directory, "jobs.txt").write_text(pprint.pformat(jobs), encoding="utf-8")
     return violations
@@ -85,7 +84,7 @@ def run_rounds(base_config, tally, *, seconds, operations, only_roles=None, serv
     Each round gets its own subdirectory of `base_config.directory`. With `only_roles`, every round
     has those workers, and only they are required to have run. A `server` requires SERVICE_ROLES.
     """
-    role_sets = [*ROLE_SETS, SERVICE_ROLES] if base_config.library_has_results else ROLE_SETS
+    role_sets = [*ROLE_SETS, SERVICE_ROLES]
     if base_config.has_idle_checkpoints:
         role_sets = [*role_sets, IDLE_ROLES]
     if only_roles:

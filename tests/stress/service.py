@@ -34,8 +34,9 @@ from pathlib import Path
 from typing import ClassVar
 
 import leasekit
-from leasekit import coroutines
+from leasekit import coroutines, sql
 from leasekit.backends.retry import is_transient
+from leasekit.jobs import transitions
 from tests.stress.config import (
     CONSUMER_ROLES,
     FILE_QUEUE,
@@ -47,11 +48,6 @@ from tests.stress.config import (
 from tests.stress.records import BUSY, EVENT, ROLLED_BACK, WRITE, Log, LogFollower, facts_of
 from tests.stress.workloads import Workload, is_busy
 from tests.support.attempts import report_pauses
-
-try:
-    from leasekit.jobs import transitions
-except ImportError:  # `--library` has selected version 0.15.0 or earlier
-    from leasekit.queue import transitions
 
 MAX_BACKOFF_MS = 100
 MAX_BACKLOG = 4 * SLOTS  # unstarted jobs per queue and producer; keeps the slots contended
@@ -263,8 +259,6 @@ class ShopWorkload(ProducerWorkload):
         return connection
 
     def _order(self, connection, queue, may_commit):
-        from leasekit import sql  # `--library` can select a version without it
-
         jobs, options = self.request(queue)
         self.log.record("order", EVENT, *[("ordered", name) for name in jobs])
         for name in jobs:
@@ -384,8 +378,7 @@ class Handler:
 def consume(role, config, name, *, queue, grace):
     """Serve a queue until SIGTERM."""
     transitions.MAX_BACKOFF_MS = MAX_BACKOFF_MS
-    if config.library_has_history:
-        report_pauses(config.directory)
+    report_pauses(config.directory)
     prefix = Path(config.directory, name)
     options = {
         "queue": queue,

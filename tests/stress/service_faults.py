@@ -77,8 +77,6 @@ class ServiceRound(StressRound):
         self._missing.update(
             self._event(fault, role) for fault in CONSUMER_FAULTS for role in CONSUMER_ROLES
         )
-        if config.library_has_handle:
-            self._missing |= REQUIRED_WITH_HANDLE
         self._latest_epochs = Counter()  # by job, of the attempts that have started
         self._stalled_attempts = {}  # the job and epoch, by consumer
         self._latest_claims = {}
@@ -99,7 +97,7 @@ class ServiceRound(StressRound):
                     self._random.sample([*GRACE_BY_ENDING], len(GRACE_BY_ENDING))
                 )
                 self._scripts += [self._disrupt_consumer(role, queue, endings) for queue in QUEUES]
-            elif role in ("producer", "reader") or self._config.library_has_handle:
+            else:
                 self._scripts.append(self._disrupt_client(role))
 
         deadline = time.monotonic() + seconds

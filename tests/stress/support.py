@@ -25,7 +25,6 @@ class ServiceTestCase(unittest.TestCase):
     def assert_round_passes(self, *, server=None):
         config = RoundConfig(
             directory=tempfile.gettempdir(),
-            library=str(PROJECT_ROOT),
             journal_mode="wal",
             seed=str(random.randrange(2**32)),
             copy_in_block=False,

@@ -38,8 +38,7 @@ class Tally:
             required = {f"writes by {role} workers" for role in {*only_roles} - {"reader", "idle"}}
             return sorted(required - self.successes.keys())
         required = set(REQUIRED)
-        if config.library_has_results:
-            required.update(f"writes by {role} workers" for role in CONSUMER_ROLES)
+        required.update(f"writes by {role} workers" for role in CONSUMER_ROLES)
         if config.has_idle_checkpoints:
             required.add("WAL restart beside idle workers")
         if config.copy_in_block:

@@ -20,9 +20,7 @@ class StoredState:
         connection.row_factory = sqlite3.Row
         self.leases = read_table("lease", "resource")
         self.sink = read_table("sink", "resource")
-        tables = read_table("sqlite_master", "name")
-        # `--library` can select a release before 0.12.0.
-        self.jobs = read_table("leases_queue" if "leases_queue" in tables else "leases_job", "name")
+        self.jobs = read_table("leases_queue", "name")
         self.ledger = read_table("ledger", "name")
         (self.counter,) = connection.execute("SELECT sum(value) FROM counter").fetchone()
 

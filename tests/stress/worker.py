@@ -6,7 +6,6 @@ the queue is empty.
 
 import ctypes
 import faulthandler
-import importlib
 import json
 import os
 import select
@@ -15,8 +14,8 @@ import sys
 import threading
 import traceback
 from contextlib import closing
-from pathlib import Path
 
+from tests.stress import healthy_worker, service, workloads
 from tests.stress.config import CONSUMER_ROLES, SERVICE_ROLES, RoundConfig
 from tests.stress.records import Log
 
@@ -35,16 +34,6 @@ def abort(failure):
     os._exit(1)
 
 
-def import_workloads(library, module):
-    """Import the workloads so that they use the library in the given directory."""
-    sys.path.insert(0, library)
-    for name in ("leases", "leasekit"):
-        location = Path(importlib.import_module(name).__file__)
-        if not location.is_relative_to(library):
-            raise ImportError(f"{name} was imported from {location}, not from {library}")
-    return importlib.import_module(f"tests.stress.{module}")
-
-
 def main(role, name, config_json, options_json):
     # Do not outlive a killed supervisor, even when suspended or hung.
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
@@ -53,27 +42,23 @@ def main(role, name, config_json, options_json):
 
     config = RoundConfig(**json.loads(config_json))
     if role == "healthy":
-        import_workloads(config.library, "healthy_worker").run(
-            config, name, **json.loads(options_json)
-        )
+        healthy_worker.run(config, name, **json.loads(options_json))
         return
-    workloads = import_workloads(
-        config.library, "service" if role in SERVICE_ROLES else "workloads"
-    )
+    module = service if role in SERVICE_ROLES else workloads
     if role == "setup":
-        workloads.create_database(config)
+        module.create_database(config)
         return
     if role in CONSUMER_ROLES:
-        workloads.consume(role, config, name, **json.loads(options_json))
+        module.consume(role, config, name, **json.loads(options_json))
         return
-    workload_classes = workloads.THREADS_BY_ROLE[role]
+    workload_classes = module.THREADS_BY_ROLE[role]
 
     def run_thread(index):
         with closing(Log(config.directory, f"{name}.{index}")) as log:
             workload = workload_classes[index](config, log, should_stop)
             while not should_stop():
                 workload.step()
-                if role not in SERVICE_ROLES and workloads.is_quiet_period():
+                if role not in SERVICE_ROLES and module.is_quiet_period():
                     workload.pause(0.1)
 
     threads = [

@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager, suppress
 from unittest import mock
 
 import leasekit
+from leasekit.backends import idle_checkpoint
 from leases import Fenced, FencedSink, LeaseLost, LeaseTable, take_over
 from tests.stress.config import (
     COMMIT_PREFIX,
@@ -384,8 +385,6 @@ class IdleWorkload(Workload):
     """Poll an empty queue, and checkpoint far more often than a real worker does."""
 
     def step(self):
-        from leasekit.backends import idle_checkpoint  # `--library` can select an earlier release
-
         def sleep(seconds, real_sleep=time.sleep):
             if self.should_stop():
                 raise SystemExit

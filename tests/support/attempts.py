@@ -63,13 +63,9 @@ def report_pauses(directory):
 
 def _report_slow_calls(report_since):
     """Report renewals and completions that fail or are slow. The TTLs of the tests are short."""
-    from leasekit.backends.retry import is_transient  # only now, from the library under test
+    from leasekit.backends.retry import is_transient
+    from leasekit.jobs.store import JobStore
     from leasekit.lease.renewal import RenewalScheduler, _Renewal
-
-    try:
-        from leasekit.jobs.store import JobStore
-    except ImportError:  # `--library` has selected version 0.20.0 or earlier
-        from leasekit.queue.store import JobStore
 
     state = threading.local()
 

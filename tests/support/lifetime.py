@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 import atexit
-import os
-import tempfile
 from contextlib import AbstractContextManager, ExitStack
-from functools import cache
-from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
 
-SHARED_DIRECTORY_VARIABLE = "TEST_LEASES_SHARED_DIRECTORY"
 
 # `atexit` must not have the only reference to a fixture. Since Python 3.13, `multiprocessing`
 # clears `atexit` in a forked child, which would then finalize the fixture that its parent uses.
@@ -26,12 +21,3 @@ def keep_until_exit(fixture: AbstractContextManager[T]) -> T:
     _stacks.append(stack)
     atexit.register(stack.close)
     return value
-
-
-@cache
-def shared_directory() -> Path:
-    """Return a temporary directory that this process shares with its later children."""
-    if SHARED_DIRECTORY_VARIABLE not in os.environ:
-        directory = keep_until_exit(tempfile.TemporaryDirectory(prefix="leases-test-"))
-        os.environ[SHARED_DIRECTORY_VARIABLE] = directory
-    return Path(os.environ[SHARED_DIRECTORY_VARIABLE])

@@ -50,10 +50,10 @@ POSIX_ONLY = {
         cli.test_work_concurrency
         cli.test_payloads.CommandFilesTest
         cli.test_stdout
-        jobs.test_migration.NewerSchemaTest.test_commands_are_refused
-        jobs.test_migration.ReadOnlyTest.test_commands_do_not_change_a_new_queue
-        jobs.test_migration.ReadOnlyTest.test_commands_do_not_migrate_an_old_queue
-        jobs.test_migration.ReadOnlyTest.test_run_once_sees_a_cancelled_job_during_the_migration
+        records.test_migration.NewerSchemaTest.test_commands_are_refused
+        records.test_migration.ReadOnlyTest.test_commands_do_not_change_a_new_queue
+        records.test_migration.ReadOnlyTest.test_commands_do_not_migrate_an_old_queue
+        records.test_migration.ReadOnlyTest.test_run_once_sees_a_cancelled_job_during_the_migration
     """,
     "`edit` requires POSIX": """
         files.test_edit

@@ -11,14 +11,12 @@ import unittest
 from leasekit import add, status
 from tests.support.attempts import check_counted_attempts
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
-from tests.support.releases import extract_release
 from tests.support.slow import slow
 from tests.support.supervisor import Supervisor, WorkerProcess
 
 JOBS = 100
 RUN_TIMEOUT_SECONDS = 4 * TIMEOUT_SECONDS  # seconds; a run can take minutes on a busy machine
 TTL_SECONDS = 0.3
-ADD_PROGRAM = "import sys; from leasekit import add; add(*sys.argv[1:])"
 WORKER_PROGRAM = f"""
 import faulthandler, os, signal, time
 from leasekit import work
@@ -54,22 +52,12 @@ class ChaosTest(HoldTestCase):
     EVENTS = 10
 
     def test_all_jobs_complete_with_accurate_attempt_counts(self):
-        self.run_scenario(ROOT)
-
-    def test_all_jobs_complete_after_an_upgrade_from_an_earlier_release(self):
-        self.run_scenario(extract_release("third"))
-
-    def run_scenario(self, first_library):
-        """Run and disrupt workers, on a queue that `first_library` has created and half filled."""
         rng = random.Random(31)
         self.supervisor = Supervisor(self.launch_worker)
         self.addCleanup(self.supervisor.close)
         names = [f"{number % 7}/{number}" for number in range(JOBS)]
         (self.folder / "done").mkdir()
-        command = [sys.executable, "-c", ADD_PROGRAM, *names[::2]]
-        environment = {**os.environ, "PYTHONPATH": str(first_library)}
-        subprocess.run(command, check=True, env=environment, timeout=TIMEOUT_SECONDS)
-        self.assertEqual(add(*names), JOBS // 2)
+        self.assertEqual(add(*names), JOBS)
         for _ in range(3):
             self.supervisor.start()
         attempts_when_resumed = {}  # by worker

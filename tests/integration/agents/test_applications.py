@@ -13,26 +13,19 @@ import pydantic_ai
 from agents.mcp import MCPServerStdio
 from langchain.agents import create_agent
 from langchain.agents.middleware import SummarizationMiddleware
-from langchain_core.messages import message_to_dict, messages_from_dict
 from langchain_openai import ChatOpenAI
-from langgraph.graph import MessagesState, StateGraph
-from langgraph.prebuilt import ToolNode, tools_condition
 from mcp.server.mcpserver import MCPServer
-from openai import AsyncOpenAI, BadRequestError
-from pydantic import TypeAdapter
+from openai import BadRequestError
 from pydantic_ai.mcp import MCPToolset
 from pydantic_ai.models.openai import OpenAIChatModel
-from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.providers.openai import OpenAIProvider
 
 from leasekit import EffectUnknown, resolve
 from leasekit.agents import tool
-from leasekit.langgraph import fenced, turn
-from tests.integration.agents import workers
+from leasekit.langgraph import turn
 from tests.integration.agents.applications import SDK, ApplicationTestCase
 from tests.integration.support.backend import PostgresMixin
-from tests.project.documentation import blocks_by_heading, run_block
-from tests.support.releases import extract_release
+from tests.project.documentation import run_block
 
 MAIL_SERVER = Path(__file__).with_name("mail_server.py")
 RETRYING_SERVER = MCPServerStdio({"command": "unused"}, max_retry_attempts=1)
@@ -180,55 +173,3 @@ class PydanticAiApplicationTest(ApplicationTestCase):
 
         self.assertRaises(pydantic_ai.ModelRetry, self.run_job, run)
         self.assertRaises(EffectUnknown, self.run_job, run)
-
-
-class ReleasedRecipeTest(ApplicationTestCase):
-    """The wrappers in the guide of 0.21.0, with clients that record nothing."""
-
-    def run_recipe(self, heading, **names):
-        guide = extract_release("0.21.0") / "docs/guides/agents.md"
-        exec(blocks_by_heading(guide, "python")[heading], names)
-        return names
-
-    def plain_client(self, kind=httpx2.AsyncClient):
-        return kind(transport=httpx2.MockTransport(self.serve))
-
-    def test_langgraph(self):
-        def run(held):
-            model = ChatOpenAI(model="fake", http_client=self.plain_client(httpx2.Client), **SDK)
-            names = {"message_to_dict": message_to_dict, "messages_from_dict": messages_from_dict}
-            model = model.bind_tools([self.send_email])
-            call_model = self.run_recipe("LangGraph", held=held, model=model, **names)["call_model"]
-            builder = StateGraph(MessagesState).add_node(call_model).set_entry_point("call_model")
-            builder.add_node("tools", ToolNode([self.send_email])).add_edge("tools", "call_model")
-            builder.add_conditional_edges("call_model", tools_condition)
-            with workers.open_saver(str(self.db)) as saver:
-                names = {"held": held, "builder": builder, "saver": saver, "fenced": fenced}
-                question = {"messages": [("user", "ada")]}
-                names = self.run_recipe("Fence LangGraph's checkpoints", question=question, **names)
-            return names["state"]["messages"][-1].content
-
-        self.assert_reports(self.run_twice(run), 1)
-
-    def test_pydantic_ai(self):
-        async def run(held):
-            reply = TypeAdapter(pydantic_ai.ModelResponse)
-            names = self.run_recipe(
-                "pydantic-ai", held=held, WrapperModel=WrapperModel, REPLY=reply
-            )
-            provider = OpenAIProvider(http_client=self.plain_client(), **SDK)
-            model = names["RecordedModel"](OpenAIChatModel("fake", provider=provider))
-            return (await pydantic_ai.Agent(model, tools=[self.send_email]).run("ada")).output
-
-        self.assert_reports(self.run_twice(run), 1)
-
-    def test_openai_agents(self):
-        async def run(held):
-            names = {"held": held, "OpenAIResponsesModel": agents.OpenAIResponsesModel}
-            reply = TypeAdapter(agents.ModelResponse)
-            recorded = self.run_recipe("OpenAI Agents SDK", REPLY=reply, **names)["RecordedModel"]
-            model = recorded("fake", AsyncOpenAI(http_client=self.plain_client(), **SDK))
-            agent = agents.Agent("a", model=model, tools=[agents.function_tool(self.send_email)])
-            return (await agents.Runner.run(agent, "ada")).final_output
-
-        self.assert_reports(self.run_twice(run), 1)

@@ -1,11 +1,8 @@
-"""Large replies, and the stored form that 0.22.0 shares."""
+"""Large replies."""
 
 import itertools
 import json
-import os
 import random
-import subprocess
-import sys
 import tracemalloc
 import zlib
 from functools import partial
@@ -16,8 +13,6 @@ from tests.integration.agents.models import URL, event_stream
 from tests.integration.agents.protocols import format_event, new_id
 from tests.integration.agents.requests import RecordingTestCase
 from tests.integration.support.backend import PostgresMixin
-from tests.support.core import PROJECT_ROOT
-from tests.support.releases import extract_release
 
 CHAT = "chat/completions"
 
@@ -107,40 +102,4 @@ class FallbackTest(RecordingTestCase):
 
 
 class PostgresFallbackTest(PostgresMixin, FallbackTest):
-    pass
-
-
-# It prints a checksum of the reply to a request with a time and a tool's output.
-ATTEMPT = """
-import base64, contextlib, os, sys, zlib, httpx2
-from leasekit import hold
-from leasekit.agents import http_client
-def serve(request):
-    text = base64.b64encode(os.urandom(int(sys.argv[2]))).decode()
-    return httpx2.Response(201, json={"choices": [{"text": text}]})
-messages = [
-    {"role": "system", "content": "It is 2027-01-02 in Zürich."},
-    {"tool_calls": [{"id": "1", "type": "function", "function": {"name": "search"}}]},
-    {"role": "tool", "tool_call_id": "1", "content": "found"},
-]
-with contextlib.suppress(OSError), hold(sys.argv[1], once=True):
-    client = http_client(transport=httpx2.MockTransport(serve))
-    reply = client.post("http://model.invalid/chat/completions", json={"messages": messages})
-    print(zlib.crc32(reply.content))
-    raise OSError"""
-
-
-class ReleaseTest(RecordingTestCase):
-    def test_this_version_and_0_22_replay_each_others_recordings(self):
-        def attempt(tree, name, size):
-            command = [sys.executable, "-c", ATTEMPT, name, str(size)]
-            environment = {**os.environ, "PYTHONPATH": str(tree)}
-            return int(subprocess.check_output(command, cwd=tree, env=environment, timeout=60))
-
-        release = extract_release("0.22.0")
-        self.assertEqual(attempt(release, "old", 100), attempt(PROJECT_ROOT, "old", 1))
-        self.assertEqual(attempt(PROJECT_ROOT, "new", 5_700_000), attempt(release, "new", 1))
-
-
-class PostgresReleaseTest(PostgresMixin, ReleaseTest):
     pass

@@ -10,8 +10,7 @@ from unittest import mock
 
 from tests.integration.support.backend import PostgresSchemaTestCase
 from tests.integration.support.postgres import server
-from tests.jobs import test_migration
-from tests.project import test_mixed_fleet, test_released_database
+from tests.records import test_dumps, test_migration
 from tests.support.commands import TIMEOUT_SECONDS
 
 # Pauses this schema's migration after it has renamed and altered the old table.
@@ -35,43 +34,11 @@ FROM_CLIENTS: Final = "FROM pg_stat_activity WHERE application_name = 'leases'"
 FROM_PAUSED_CLIENTS: Final = f"{FROM_CLIENTS} AND wait_event = 'PgSleep'"
 
 
-class ReleaseTest(PostgresSchemaTestCase, test_migration.ReleaseTest):
+class DumpTest(PostgresSchemaTestCase, test_dumps.DumpTest):
     pass
 
 
-class EarlierReleaseTest(PostgresSchemaTestCase, test_migration.EarlierReleaseTest):
-    pass
-
-
-class ThirdVersionTest(PostgresSchemaTestCase, test_migration.ThirdVersionTest):
-    pass
-
-
-class SecondVersionTest(PostgresSchemaTestCase, test_migration.SecondVersionTest):
-    pass
-
-
-class MixedFleetTest(PostgresSchemaTestCase, test_mixed_fleet.MixedFleetTest):
-    pass
-
-
-class ToolFleetTest(PostgresSchemaTestCase, test_mixed_fleet.ToolFleetTest):
-    pass
-
-
-class Release020FleetTest(PostgresSchemaTestCase, test_mixed_fleet.Release020FleetTest):
-    pass
-
-
-class Release015DatabaseTest(PostgresSchemaTestCase, test_released_database.Release015DatabaseTest):
-    pass
-
-
-class Release020DatabaseTest(PostgresSchemaTestCase, test_released_database.Release020DatabaseTest):
-    pass
-
-
-class ReleasedDatabaseTest(PostgresSchemaTestCase, test_released_database.ReleasedDatabaseTest):
+class RowsTest(PostgresSchemaTestCase, test_migration.RowsTest):
     pass
 
 
@@ -98,7 +65,7 @@ class UnknownStateTest(PostgresSchemaTestCase, test_migration.UnknownStateTest):
 class SlowMigrationTest(PostgresSchemaTestCase):
     def setUp(self) -> None:
         super().setUp()
-        self.write_old_queue()
+        self.load_dump()
 
     def pause_migration(self, expression: str) -> None:
         trigger = PAUSE_MIGRATION.format(schema=self.schema, pause=expression)
@@ -151,7 +118,7 @@ class PrivilegeTest(PostgresSchemaTestCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.write_old_queue()
+        self.load_dump()
         self.role = f"{self.schema}_role"
         self.execute(
             f"CREATE ROLE {self.role} LOGIN; GRANT USAGE ON SCHEMA {self.schema} TO {self.role};"
@@ -190,4 +157,6 @@ class SecondVersionPrivilegeTest(PrivilegeTest):
 
 class ThirdVersionPrivilegeTest(PrivilegeTest):
     release = "0.13.0"
-    queue_table = "leases_queue, leases_installation, leases_generation"
+    queue_table = (
+        "leases_queue, leases_installation, leases_generation, leases_fence, leases_operation"
+    )

@@ -7,6 +7,7 @@ import time
 import unittest
 from contextlib import ExitStack
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 from unittest import mock
 
@@ -16,7 +17,7 @@ from leasekit.backends.postgres import dialect
 from leasekit.postgres import fresh
 from leasekit.postgres.settings import apply_settings
 from tests.integration.support.postgres import server
-from tests.jobs.support import SchemaTestCase
+from tests.records.support import SchemaTestCase
 from tests.support.commands import ROOT
 from tests.support.queues import QueueTestCase
 
@@ -55,6 +56,11 @@ class PostgresSchemaTestCase(PostgresMixin, SchemaTestCase):
     def execute(self, script: str) -> None:
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             connection.execute(script.encode())
+
+    def restore(self, dumps: Path) -> str:
+        script = (dumps / "postgres.sql").read_text("utf-8")
+        self.execute(script)
+        return script
 
     def tables(self) -> list[str]:
         query = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema() ORDER BY 1"

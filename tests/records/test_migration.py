@@ -14,42 +14,11 @@ from leasekit import SchemaTooNew
 from leasekit.backends.urls import locate
 from leasekit.events.sql import TABLES as HISTORY_TABLES
 from leasekit.jobs import schema
-from leasekit.jobs.operations import read_installation
-from tests.jobs.support import SchemaTestCase
+from tests.records.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
-OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
-# Prints the outcome of each queue operation that the release has.
-TRY_OPERATIONS: Final = """
-import json, leasekit
-outcomes = {}
-for name, *arguments in (
-    ("add", "added"), ("work", print), ("status",), ("cancel", "waiting"), ("retry", "cancelled"),
-    ("forget", "done"),
-):
-    if name in leasekit.__all__:
-        try:
-            outcomes[name] = f"returned {getattr(leasekit, name)(*arguments)}"
-        except Exception as error:
-            outcomes[name] = str(error)
-print(json.dumps(outcomes))"""
-# A worker that waits for a line of input, either in its handler or while it is idle because the
-# only job is held. The line can tell the handler to fail.
-PAUSED_WORKER: Final = """
-import sys, time, leasekit
-def pause(_):
-    print("paused", flush=True)
-    if sys.stdin.readline() == "fail\\n":
-        raise RuntimeError("broken")
-leasekit.add("first")
-if sys.argv[1] == "idle":
-    with leasekit.hold("first", ttl=600):
-        time.sleep = pause
-        leasekit.work(print)
-else:
-    leasekit.work(pause, ttl=600)"""
 ADD_ON_REQUEST: Final = """
 import sys
 from leasekit import add
@@ -63,127 +32,25 @@ def change_then_die(transaction, statements, change=SQLiteTransaction.change_sch
     change(transaction, statements)
     os._exit(9)
 SQLiteTransaction.change_schema = change_then_die"""
-# How both databases report a statement that does not match the tables.
-SCHEMA_ERROR: Final = "no such (column|index)|has no column|column .* does not exist"
 
 
 @slow
-class ReleaseTest(SchemaTestCase):
-    """The tests that depend on which release wrote the queue."""
-
-    def test_every_row_survives_and_the_jobs_run_in_their_order(self) -> None:
-        self.write_old_queue()
-        before = self.dump()
-        order = self.query("SELECT name FROM leases_job WHERE state = 'open' ORDER BY due, number")
-        self.assertEqual(
-            [(name, state, attempts) for _, name, state, _, attempts, *_ in before["leases_job"]],
-            [
-                ("done", "done", 1),
-                ("given up", "given up", 1),
-                ("cancelled", "cancelled", 0),
-                ("backoff", "open", 1),
-                ("dead", "open", 1),
-                ("z waiting", "open", 0),
-                ("a waiting é", "open", 0),
-            ],
-        )
-
-        self.migrate()
-        after = self.dump()
-        rows = self.query(f"SELECT {OLD_COLUMNS} FROM leases_queue ORDER BY number")
-        self.assertEqual(rows, before["leases_job"])
-        self.assertEqual((after["lease"], after["sink"]), (before["lease"], before["sink"]))
-        self.assertEqual(leasekit.status("dead", db=self.address).jobs[0].state, "running")
-
-        # Let an hour pass, so that the backoff and the dead worker's lease have ended.
-        self.execute(
-            "UPDATE leases_queue SET due = due - 3600000 WHERE due > 0;"
-            "UPDATE lease SET deadline = deadline - 3600000 WHERE deadline > 0"
-        )
-        leasekit.add("new", payload=[1], db=self.address)
-        runs = []
-
-        def handle(held: leasekit.Held) -> None:
-            runs.append((held.name, held.attempt, held.payload))
-            held.output.touch()
-
-        with self.assertLogs("leasekit", "WARNING"):  # the takeover
-            leasekit.work(handle, output=self.folder / "{name}.txt", db=self.address)
-        expected = [(name, 1 if "waiting" in name else 2, None) for (name,) in order]
-        self.assertEqual(runs, [*expected, ("new", 1, [1])])
-        self.assertIsNone(leasekit.result("done", db=self.address))
-        self.assert_succeeds("check")
-
-    def assert_old_operations_fail(self) -> None:
-        before = self.dump()
-        outcomes = json.loads(self.run_old(TRY_OPERATIONS))
-        self.assertLessEqual({"add", "work", "status", "cancel", "retry"}, outcomes.keys())
-        for operation, outcome in outcomes.items():
-            self.assertRegex(outcome, SCHEMA_ERROR, operation)
-        self.assertEqual(self.dump(), before)
-
-    def test_old_operations_fail_on_a_new_database(self) -> None:
-        self.write_new_queue()
-        self.assert_old_operations_fail()
-
-    def interrupt_old_worker(self, where: str, line: str = "\n") -> None:
-        """Migrate while an old worker is paused, and assert that it then fails."""
-        worker = self.start_old(PAUSED_WORKER, where)
-        self.assertEqual(worker.stdout.readline(), "paused\n")
-        leasekit.add("waiting", "cancelled", "done", payload=1, db=self.address)
-        leasekit.cancel("cancelled", db=self.address)
-        with leasekit.hold("done", once=True, db=self.address):
-            pass
-        before = self.dump()["leases_queue"]
-        stdout, stderr = worker.communicate(line, TIMEOUT_SECONDS)
-        self.assertEqual((worker.returncode, stdout), (1, ""), stderr)
-        self.assertRegex(stderr.splitlines()[-1], SCHEMA_ERROR)
-        self.assertEqual(self.dump()["leases_queue"], before)
-        self.assertEqual(self.query("SELECT 1 FROM lease WHERE resource = 'waiting'"), [])
-
-    def test_idle_old_worker_and_later_operations_fail_after_the_migration(self) -> None:
-        self.interrupt_old_worker("idle")
-        self.assert_old_operations_fail()
-
-    def test_old_worker_fails_after_its_job_succeeds(self) -> None:
-        self.interrupt_old_worker("handler")
-
-    def test_old_worker_fails_after_its_job_fails(self) -> None:
-        self.interrupt_old_worker("handler", "fail\n")
-
-
-@slow
-class EarlierReleaseTest(ReleaseTest):
-    release = "third"
-
-
-@slow
-class SecondVersionTest(SchemaTestCase):
-    """Release 0.12.0 wrote version 2 of the queue, which has no operation IDs."""
-
-    release = "0.12.0"
-
-    def test_every_row_survives_and_the_old_release_is_refused(self) -> None:
-        self.write_old_queue()
-        before = self.dump()
-        for argv in ("status",), ("result", "done"), ("check",):
-            self.assert_succeeds(*argv)
-        self.assertEqual(self.dump(), before)
-
-        self.migrate()
-        after = self.dump()
-        for table in "lease", "sink", "leases_queue":
-            self.assertEqual(after[table], before[table])
-        self.assertEqual((after["leases_schema"], len(after["leases_installation"])), ([(4,)], 1))
-
-        outcomes = json.loads(self.run_old(TRY_OPERATIONS))
-        self.assertIn("forget", outcomes)
-        for operation, outcome in outcomes.items():
-            self.assertIn("schema version 4", outcome, operation)
-        self.assertEqual(self.dump(), after)
+class RowsTest(SchemaTestCase):
+    def test_every_row_survives(self) -> None:
+        for number, self.release in enumerate(("9fd2f36", "0.7.0", "0.12.0", "0.13.0")):
+            if number:
+                self.setUp()
+            self.load_dump()
+            before = self.dump()
+            self.migrate()
+            after = self.dump()
+            old_jobs = before.pop("leases_queue", None) or before["leases_job"]
+            self.assertEqual([job[: len(old_jobs[0])] for job in after["leases_queue"]], old_jobs)
+            for table in before.keys() - {"leases_job", "leases_schema"}:
+                self.assertEqual(after[table], before[table], self.release)
 
     def test_installation_id_of_a_concurrent_migration_is_kept(self) -> None:
-        self.write_old_queue()
+        self.load_dump()
         dumps = []
 
         def migrate() -> None:
@@ -196,28 +63,9 @@ class SecondVersionTest(SchemaTestCase):
 
 
 @slow
-class ThirdVersionTest(SecondVersionTest):
-    """Release 0.13.0 wrote version 3 of the queue, which has no effects."""
-
-    release = "0.13.0"
-
-    def test_operation_ids_stay_the_same(self) -> None:
-        self.write_old_queue()
-        self.run_old("import leasekit; leasekit.forget('done')")
-        before = self.dump()
-        installation = read_installation(locate(self.address))  # as `prune` does, without migrating
-        self.assertEqual([(1, installation)], before["leases_installation"])
-        self.migrate()
-        after = self.dump()
-        for table in "leases_installation", "leases_generation":
-            self.assertEqual((len(after[table]), after[table]), (1, before[table]))
-        self.assertEqual(after["leases_effect"], [])
-
-
-@slow
 class AtomicityTest(SchemaTestCase):
     def test_failed_migration_leaves_the_old_queue_whole(self) -> None:
-        self.write_old_queue()
+        self.load_dump()
         self.execute("CREATE TABLE leases_queue_order (blocks_the_index integer)")
         before = self.dump()
         self.assert_fails_in_one_line("add", "new", expected="leases_queue_order")
@@ -227,7 +75,7 @@ class AtomicityTest(SchemaTestCase):
 
     @sqlite_only
     def test_killed_migration_leaves_the_old_queue_whole(self) -> None:
-        self.write_old_queue()
+        self.load_dump()
         before = self.dump()
         argv = "add", "--db", str(self.db), "new"
         self.assertEqual(self.leases(*argv, program=patched_leases(DIE_BEFORE_COMMIT))[0], 9)
@@ -236,7 +84,7 @@ class AtomicityTest(SchemaTestCase):
         self.assert_succeeds("check")
 
     def test_processes_that_start_at_once_all_succeed(self) -> None:
-        self.write_old_queue()
+        self.load_dump()
         old_names = self.query("SELECT name FROM leases_job")
         program = sys.executable, "-c", ADD_ON_REQUEST
         processes = [self.start(name, program=program) for name in "abc"]
@@ -276,7 +124,7 @@ class ReadOnlyTest(SchemaTestCase):
 
     @slow
     def test_commands_do_not_migrate_an_old_queue(self) -> None:
-        self.write_old_queue()
+        self.load_dump()
         self.assert_commands_keep_the_queue("leases_job", None)
         # The checks must also find damage in the old table.
         self.execute("DELETE FROM lease WHERE resource = 'dead'")
@@ -309,7 +157,7 @@ class ReadOnlyTest(SchemaTestCase):
     @slow
     @sqlite_only
     def test_backup_and_salvage_keep_an_old_queue_unmigrated(self) -> None:
-        self.write_old_queue()
+        self.load_dump()
         self.assert_copies_are_equal(self.db)
         for copy in "salvage.db", "backup.db":
             self.assert_succeeds("add", "--db", copy, "new")
@@ -337,7 +185,7 @@ class ReadOnlyTest(SchemaTestCase):
         self.assertEqual(leasekit.result("done", db=self.folder / "new.db"), {"out": "é"})
 
     def run_during_migration(self, *argv: str) -> tuple[int, str, str]:
-        self.write_old_queue()
+        self.load_dump()
         with self.after_version_check(self.migrate):
             return self.run_in_process(*argv)
 
@@ -444,7 +292,7 @@ class UnknownStateTest(SchemaTestCase):
 
     @slow
     def test_migrated_queue_allows_it(self) -> None:
-        self.write_old_queue()
+        self.load_dump()
         self.migrate()
         self.assert_unknown_state_is_supported("backoff")
 
