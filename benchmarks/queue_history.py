@@ -20,8 +20,8 @@ from benchmarks.queue_rounds import (
 from benchmarks.queue_runs import job_names, python_process, read_output, run_jobs
 from benchmarks.queue_throughput import CONCURRENCY
 from leasekit import history, retention
-from leasekit.events.reader import Event
-from leasekit.events.sql import INSERT_EVENT, PAGE_SIZE
+from leasekit.records.events.reader import Event
+from leasekit.records.events.sql import INSERT_EVENT, PAGE_SIZE
 
 WORKERS: Final = {1: "One job at a time", CONCURRENCY: f"{CONCURRENCY} threads"}
 # The slower cases run a fraction of the jobs, so that all runs take a similar time.

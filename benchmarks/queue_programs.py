@@ -74,7 +74,7 @@ def drain():
 """
 # leasekit has no option that turns the history off, so the baseline disables the recorder.
 LEASEKIT_WITHOUT_HISTORY: Final = f"""{LEASEKIT}
-from leasekit.events.recorder import Recorder
+from leasekit.records.events.recorder import Recorder
 
 Recorder.add = Recorder.add_ending = lambda *arguments, **keywords: None
 """

@@ -66,16 +66,16 @@ from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:
     from leasekit.backends.pool import connect
-    from leasekit.events.reader import Event, history
-    from leasekit.events.retention import Retention, retention
-    from leasekit.files.edit import HeldCopy, edit
-    from leasekit.postgres.driver import Refused as Refused
-    from leasekit.postgres.driver import Unanswered as Unanswered
+    from leasekit.backends.postgres.driver import Refused as Refused
+    from leasekit.backends.postgres.driver import Unanswered as Unanswered
+    from leasekit.holds.files.edit import HeldCopy, edit
     from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry, wake
     from leasekit.queue.details import Details, StepStatus
     from leasekit.queue.results import result
     from leasekit.queue.status import Job, Status, UnknownEffect, status
     from leasekit.queue.work import work
+    from leasekit.records.events.reader import Event, history
+    from leasekit.records.events.retention import Retention, retention
 
 __all__ = [
     "Cancelled",
@@ -135,18 +135,18 @@ __all__ = [
 # These are imported on first use, so that `leases run` starts faster.
 _LAZY_EXPORTS: Final = {
     "connect": "backends.pool",
-    **dict.fromkeys(("edit", "HeldCopy"), "files.edit"),
+    **dict.fromkeys(("edit", "HeldCopy"), "holds.files.edit"),
     **dict.fromkeys(
         ("add", "add_many", "cancel", "forget", "resolve", "retry", "wake"), "queue.api"
     ),
-    **dict.fromkeys(("history", "Event"), "events.reader"),
-    **dict.fromkeys(("retention", "Retention"), "events.retention"),
+    **dict.fromkeys(("history", "Event"), "records.events.reader"),
+    **dict.fromkeys(("retention", "Retention"), "records.events.retention"),
     "result": "queue.results",
     **dict.fromkeys(("status", "Job", "Status", "UnknownEffect"), "queue.status"),
     **dict.fromkeys(("Details", "StepStatus"), "queue.details"),
     "work": "queue.work",
     # Not in __all__: they require psycopg, and `import *` must work without it.
-    **dict.fromkeys(("Refused", "Unanswered"), "postgres.driver"),
+    **dict.fromkeys(("Refused", "Unanswered"), "backends.postgres.driver"),
 }
 
 

@@ -10,11 +10,11 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Final
 
-from leasekit.backends.suspension import defer_suspension
 from leasekit.cli.display.messages import describe_error, flush_output, print_message
 from leasekit.cli.display.verbose import printing_events
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, exit_by_signal
 from leasekit.cli.options import ENVIRONMENT_HELP
+from leasekit.util.suspension import defer_suspension
 from leases import LeasesError, __version__
 
 # Subcommand NAME is the function `leasekit.cli.commands.NAME.NAME`, imported on demand.

@@ -1,7 +1,7 @@
 """The public exceptions of `leasekit`. All derive from `leases.LeasesError`.
 
-`Refused` and `Unanswered` are defined in `leasekit.postgres.driver` instead, because they also
-derive from an exception of psycopg, which is optional.
+`Refused` and `Unanswered` are defined in `leasekit.backends.postgres.driver` instead, because they
+also derive from an exception of psycopg, which is optional.
 """
 
 from __future__ import annotations

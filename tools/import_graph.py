@@ -38,16 +38,9 @@ def import_graph(package: str) -> Graph:
     }
 
 
-def import_diagram(package: str, *, omit: str) -> str:
-    """Return a Mermaid diagram of a package's imports, without those that a longer path implies.
-
-    The diagram leaves out the subpackage `omit`, which no other module may import.
-    """
-    graph = {
-        module: imports
-        for module, imports in import_graph(package).items()
-        if not module.startswith(f"{package}.{omit}")
-    }
+def import_diagram(package: str) -> str:
+    """Return a Mermaid diagram of a package's imports, without those that a longer path implies."""
+    graph = import_graph(package)
     reachable: Graph = {}
     arrows = []
     for module in TopologicalSorter(graph).static_order():

@@ -14,9 +14,9 @@ from collections.abc import Callable
 from contextlib import redirect_stdout
 
 import run_experiment
+from benchmarks.survey import report
 from experiment.report.markdown import code_block, update_blocks
 from experiment.report.terminal import show_tables
-from experiment.survey import report
 from experiment.web.build import build_page, unpack_recording
 from experiment.web.diagram import draw_diagram
 from run_experiment import show_scenario, show_table, summary_table
@@ -37,7 +37,7 @@ def experiment_blocks() -> dict[str, dict[str, str]]:
         "docs/concepts/model-checker.md": {
             "tables": code_block(printed(show_tables, results)),
         },
-        "experiment/README.md": {"modules": import_diagram("experiment", omit="survey")},
+        "experiment/README.md": {"modules": import_diagram("experiment")},
         "docs/reference/experiment.md": {
             "scenarios": code_block(printed(show_table, summary_table(scenarios))),
         },

@@ -19,13 +19,11 @@ from functools import partial
 from types import ModuleType
 from typing import Any, TypeVar, overload
 
-from leasekit.agents.clients import new_client
-from leasekit.agents.matching import check_options
-from leasekit.events.logger import get_logger
-from leasekit.gate.calls import ActiveCall
-from leasekit.gate.write_gate import WriteGate, running_gates
+from leasekit.agents.tools import wrapper
+from leasekit.holds.calls import ActiveCall
+from leasekit.holds.gate import WriteGate, running_gates
 from leasekit.holds.held import Held, enclosing_work, gate_of
-from leasekit.tools import wrapper
+from leasekit.records.events.logger import get_logger
 
 __all__ = ["async_http_client", "current", "http_client", "tool"]
 
@@ -173,8 +171,10 @@ def http_client(
         TypeError: An option has the wrong type.
         ValueError: An item of `record` is not a path suffix.
     """
-    matching = check_options(ignore_outputs, record, normalize)
-    return new_client(matching, library, options, is_async=False)
+    from leasekit.agents.models import clients, matching  # a tool alone needs neither
+
+    rules = matching.check_options(ignore_outputs, record, normalize)
+    return clients.new_client(rules, library, options, is_async=False)
 
 
 def async_http_client(
@@ -202,5 +202,7 @@ def async_http_client(
         TypeError: An option has the wrong type.
         ValueError: An item of `record` is not a path suffix.
     """
-    matching = check_options(ignore_outputs, record, normalize)
-    return new_client(matching, library, options, is_async=True)
+    from leasekit.agents.models import clients, matching
+
+    rules = matching.check_options(ignore_outputs, record, normalize)
+    return clients.new_client(rules, library, options, is_async=True)

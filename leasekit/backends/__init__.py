@@ -1,1 +1,1 @@
-"""The SQLite and PostgreSQL backends of leasekit."""
+"""Sessions, pools and retries on SQLite and PostgreSQL, and the low-level store on etcd."""

@@ -22,7 +22,7 @@ FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
 MAX_BATCH_BYTES: Final = 1024 * 1024  # of payloads or results; the one that reaches it is the last
 LIBPQ_IN_ERROR: Final = 3  # PQTRANS_INERROR
 QUEUE_TABLE: Final = "leases_queue"
-OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.jobs.schema`
+OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.records.jobs.schema`
 
 Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
@@ -83,7 +83,7 @@ class BulkChange(NamedTuple):
     # roll back. They may be omitted if the first statement skipped no name.
     check: tuple[str, Callable[[Iterable[Row]], None]] | None = None
     # If the only statement adds jobs, its form with `{each_number}` and the parameter `added_at`.
-    # See `leasekit.backends.insert_order`.
+    # See `leasekit.backends.postgres.insert_order`.
     numbered_insert: str = ""
     values: Sequence[str | None] = ()  # one for each name; without them, `{each_value}` is NULL
     numbers: Sequence[int] = ()  # likewise for `{each_number}`; the backend supplies them

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Snapshot
 from leasekit.backends.retry import is_transient, retry_briefly
-from leasekit.backends.sqlite import SQLiteSession
+from leasekit.backends.sqlite.backend import SQLiteSession
 from leasekit.errors import ServerError
 from leases import FILE_REPLACED, describe_shared_mount, suppress_errors
 

@@ -34,7 +34,7 @@ from leasekit.backends.kept_connection import KeptConnection
 from leasekit.backends.retry import is_transient
 from leasekit.backends.spool import RowSpool
 from leasekit.backends.urls import locate
-from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.util.threads import start_with_signals_blocked
 
 MAX_THREADS: Final = 4
 

@@ -3,7 +3,7 @@
 One try waits for locks for its session's *busy timeout*. That is half of the TTL, but at most 1 s
 in a queue worker and BUSY_TIMEOUT_SECONDS elsewhere. In the renewal thread, it is a quarter of the
 TTL and at most 1 s. A PostgreSQL server also gets some time to accept a connection and to respond;
-see `leasekit.postgres.connection`.
+see `leasekit.backends.postgres.connection`.
 
 After a transient error, the caller tries again until the deadline of one `RetryPolicy`. The last
 try starts no later than that deadline, and runs to its end. docs/reference/limits.md lists the

@@ -13,7 +13,7 @@ from leasekit.backends.base import Backend, Session
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import retry_briefly
-from leasekit.concurrency.threads import start_with_signals_blocked
+from leasekit.util.threads import start_with_signals_blocked
 
 if TYPE_CHECKING:  # slow to import
     from concurrent.futures import Future

@@ -10,9 +10,15 @@ from typing import Final
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.sqlite import SQLiteBackend
-from leasekit.redaction import redact_url
-from leases import PASSWORD_PATTERN, check_new_file_name, expand_home, is_connection_string
+from leasekit.backends.sqlite.backend import SQLiteBackend
+from leasekit.util.redaction import redact_url
+from leases import (
+    PASSWORD_PATTERN,
+    LeasesError,
+    check_new_file_name,
+    expand_home,
+    is_connection_string,
+)
 
 DB_VARIABLE: Final = "LEASES_DB"
 POSTGRES_URL: Final = r"postgres(ql)?(:|\+\w+://)"
@@ -51,7 +57,12 @@ def locate(db: DatabaseArgument = None) -> Backend:
     if not address:
         raise ValueError("db must not be empty")
     if re.match(POSTGRES_URL, address):
-        from leasekit.backends.postgres import PostgresBackend  # needs a driver
+        try:
+            from leasekit.backends.postgres.backend import PostgresBackend
+        except ImportError:
+            raise LeasesError(
+                "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1.2'"
+            ) from None
 
         return PostgresBackend(address)
     # No message quotes the value: in a malformed one, a password could be anywhere.

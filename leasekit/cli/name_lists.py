@@ -11,9 +11,9 @@ from argparse import ArgumentParser
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, TypeVar, cast
 
-from leasekit.backends.suspension import allow_suspension
 from leasekit.cli.options import NameOptions
-from leasekit.jobs.names import MAX_NAME_BYTES, check_job_name, check_length
+from leasekit.records.jobs.names import MAX_NAME_BYTES, check_job_name, check_length
+from leasekit.util.suspension import allow_suspension
 
 CHUNK_BYTES: Final = 64 * 1024
 MAX_LINE_LENGTH: Final = 4 * MAX_NAME_BYTES  # leaves room for quotes and padding

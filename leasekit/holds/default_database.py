@@ -11,7 +11,7 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.errors import mark_final
-from leasekit.gate.calls import Phase
+from leasekit.holds.calls import Phase
 from leasekit.holds.held import enclosing_work
 
 GET_GRANT: Final = "SELECT owner, epoch FROM lease WHERE resource = {name}"

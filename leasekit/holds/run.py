@@ -10,16 +10,16 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from leasekit.backends.base import Backend
-from leasekit.concurrency.timer import SharedTimer
-from leasekit.events.logger import get_logger
-from leasekit.events.model import describe_success
-from leasekit.gate.write_gate import WriteGate
+from leasekit.holds.cancellation import Cancellation, new_limit_error
+from leasekit.holds.gate import WriteGate
 from leasekit.holds.held import Held
-from leasekit.lease.cancellation import Cancellation, new_limit_error
-from leasekit.lease.client import LeaseClient
+from leasekit.holds.lease_client import LeaseClient
+from leasekit.records.events.logger import get_logger
+from leasekit.records.events.model import describe_success
+from leasekit.util.timer import SharedTimer
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
-    from leasekit.output.publish import StagedFile
+    from leasekit.holds.files.publish import StagedFile
 
 
 class UserCodeRun:
@@ -120,6 +120,6 @@ class UserCodeRun:
 
 def open_output(path: str | os.PathLike[str], backend: Backend, *, token: str = "") -> StagedFile:
     """Validate the path of an output file, and return the object that publishes it."""
-    from leasekit.output.publish import StagedFile  # slow to import
+    from leasekit.holds.files.publish import StagedFile  # slow to import
 
     return StagedFile(path, backend, token=token)

@@ -1,1 +1,1 @@
-"""The public functions of the job queue, and their types."""
+"""The job queue: its public functions and their types. `worker` runs the jobs."""

@@ -11,25 +11,25 @@ from typing import Any, Final, TypeVar
 
 from leasekit.backends.base import Backend, Session, clock
 from leasekit.backends.handle import DatabaseArgument
+from leasekit.backends.postgres.row_security import check_row_security
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
-from leasekit.backends.row_security import check_row_security
-from leasekit.backends.sqlite import SQLiteSession
+from leasekit.backends.sqlite.backend import SQLiteSession
 from leasekit.backends.urls import locate_existing, locate_pooled
-from leasekit.effects.intents import list_open_intents
-from leasekit.effects.store import accept_step, check_step_name, resolve_step
 from leasekit.errors import Done, JobNotFound
-from leasekit.events.logger import log_event
-from leasekit.events.recorder import prune_expired
 from leasekit.holds.default_database import check_default_database
-from leasekit.jobs import sql, transitions, values
-from leasekit.jobs.events import describe_cancel, describe_retry
-from leasekit.jobs.names import check_job_name, check_queue_name, quoted
-from leasekit.jobs.new_jobs import JobOptions, check_new_jobs
-from leasekit.jobs.outcomes import JobResult
-from leasekit.jobs.schema import DEFAULT_QUEUE, check_single_queue
-from leasekit.jobs.store import JobStore, JobUpdate
-from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.rules import CANCEL_OWNER
+from leasekit.records.events.logger import log_event
+from leasekit.records.events.recorder import prune_expired
+from leasekit.records.jobs import sql, transitions, values
+from leasekit.records.jobs.events import describe_cancel, describe_retry
+from leasekit.records.jobs.names import check_job_name, check_queue_name, quoted
+from leasekit.records.jobs.new_jobs import JobOptions, check_new_jobs
+from leasekit.records.jobs.outcomes import JobResult
+from leasekit.records.jobs.schema import DEFAULT_QUEUE, check_single_queue
+from leasekit.records.jobs.store import JobStore, JobUpdate
+from leasekit.records.jobs.transitions import JobRecord
+from leasekit.records.leases.rules import CANCEL_OWNER
+from leasekit.records.steps.intents import list_open_intents
+from leasekit.records.steps.store import accept_step, check_step_name, resolve_step
 from leases import LARGEST, check_int, check_name, to_seconds
 
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
@@ -172,7 +172,7 @@ def cancel(name: str, *, db: DatabaseArgument = None) -> None:
         return
     is_on_other_machine = backend.is_server and not os.path.isdir(os.path.dirname(job.staging_dir))
     if not is_on_other_machine:
-        from leasekit.output.publish import fence_path, remove_staging_dir  # slow to import
+        from leasekit.holds.files.publish import fence_path, remove_staging_dir  # slow to import
 
         remove_staging_dir(job.staging_dir)
         remove_staging_dir(fence_path(job.staging_dir))

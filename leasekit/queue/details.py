@@ -7,14 +7,14 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import Backend, Query, Row
 from leasekit.backends.retry import is_transient
-from leasekit.effects.step_order import StepOrder
-from leasekit.effects.store import parse_effect
-from leasekit.effects.transitions import Effect
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerError
-from leasekit.events import sql as event_sql
-from leasekit.events.reader import Event, has_history, parse_event, real_path
-from leasekit.jobs import schema, sql, values
 from leasekit.queue.results import parse_result
+from leasekit.records.events import sql as event_sql
+from leasekit.records.events.reader import Event, has_history, parse_event, real_path
+from leasekit.records.jobs import schema, sql, values
+from leasekit.records.steps.model import Effect
+from leasekit.records.steps.step_order import StepOrder
+from leasekit.records.steps.store import parse_effect
 from leases import raise_if_interrupt
 
 MAX_DISCARDABLE: Final = 3  # parallel agents can have got a reply after the rejected one

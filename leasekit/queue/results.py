@@ -10,9 +10,9 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Row
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS, RetryPolicy, is_transient
 from leasekit.backends.urls import locate_pooled, require_existing
-from leasekit.durations import wait_seconds
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerBusy
-from leasekit.jobs import schema, sql, values
+from leasekit.records.jobs import schema, sql, values
+from leasekit.util.durations import wait_seconds
 from leases import check_name, raise_if_interrupt
 
 MIN_POLL_SECONDS: Final = 0.01

@@ -13,12 +13,30 @@ from leasekit.backends.base import Backend, Query, Row
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
-from leasekit.jobs import schema, sql
-from leasekit.jobs.names import check_queue_name
-from leasekit.jobs.reasons import ReasonKind, decode_reason
 from leasekit.queue.details import Details, DetailsReader
+from leasekit.records.events.reader import has_history
+from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs.names import check_queue_name
+from leasekit.records.jobs.reasons import ReasonKind, decode_reason
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
+
+
+def find_requeued(backend: Backend, queue: str | None) -> Iterator[str]:
+    """Iterate over the open jobs that faults have requeued too many times in a row.
+
+    A worker that shuts down, or an output file that another worker holds, is not a fault. A
+    requeue counts no attempt, so such a job is never given up, and only the history shows it.
+    """
+
+    def read() -> Iterator[str]:
+        if not has_history(backend) or schema.read_version(backend) != schema.VERSION:
+            return iter(())
+        _, (rows,) = backend.scan((sql.LIST_REQUEUED, {"queue": queue}))
+        return (name for (name,) in rows)
+
+    with backend.keep_connected():
+        return retry_briefly(read)
 
 
 class _UnknownEffectFields(NamedTuple):

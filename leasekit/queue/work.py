@@ -7,15 +7,15 @@ from collections.abc import Mapping
 from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
-from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.worker.dispatch import Handler, Hook, by_queue, combine
-from leasekit.worker.executors import ThreadExecutor
-from leasekit.worker.handlers import check_handler
-from leasekit.worker.inline_executor import InlineExecutor
-from leasekit.worker.loop import Worker
-from leasekit.worker.reporting import Reporter
-from leasekit.worker.settings import check_settings
-from leasekit.worker.sigterm import handle_sigterm
+from leasekit.queue.worker.dispatch import Handler, Hook, by_queue, combine
+from leasekit.queue.worker.executors import ThreadExecutor
+from leasekit.queue.worker.handlers import check_handler
+from leasekit.queue.worker.inline_executor import InlineExecutor
+from leasekit.queue.worker.loop import Worker
+from leasekit.queue.worker.reporting import Reporter
+from leasekit.queue.worker.settings import check_settings
+from leasekit.queue.worker.sigterm import handle_sigterm
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
 
 
 def work(

@@ -30,13 +30,13 @@ from __future__ import annotations
 from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
-from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.holds.held import Held
-from leasekit.jobs.new_jobs import check_new_jobs
-from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.jobs.new_jobs import check_new_jobs
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
 from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 from leasekit.sql.statements import DDL, TABLES
+from leasekit.util.synchronous import run_synchronously
 
 __all__ = ["DDL", "TABLES", "add", "create_tables", "fence", "prune", "record_once", "seal"]
 

@@ -7,14 +7,14 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from leasekit.backends import insert_order
 from leasekit.backends.base import QUEUE_TABLE, Dialect, Parameters, Row, clock
+from leasekit.backends.postgres import insert_order
+from leasekit.backends.postgres.replication import HAS_STANDBYS, WRITE_TO_LOG
 from leasekit.backends.retry import ConflictLimit
 from leasekit.errors import JobConflict, TransactionConflict
-from leasekit.jobs import sql
-from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
-from leasekit.jobs.schema import EFFECT_TABLE, check_version
-from leasekit.replication import HAS_STANDBYS, WRITE_TO_LOG
+from leasekit.records.jobs import sql
+from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
+from leasekit.records.jobs.schema import EFFECT_TABLE, check_version
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
 
@@ -105,7 +105,7 @@ def _bind_piece(
     prefix: str,
     added_at: int | None,
 ) -> Callable[[str], Awaitable[list[Row]]]:
-    """Return a function that runs a template of `leasekit.jobs.sql` for these jobs."""
+    """Return a function that runs a template of `leasekit.records.jobs.sql` for these jobs."""
     items = {f"item{index}": name for index, (name, _) in enumerate(jobs)}
     rows = ", ".join(
         f"(CAST({{item{index}}} AS text), {number:d})" for index, (_, number) in enumerate(jobs)

@@ -23,8 +23,8 @@ from weakref import WeakValueDictionary
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.holds.held import Held
-from leasekit.jobs.new_jobs import check_new_jobs
-from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.jobs.new_jobs import check_new_jobs
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
 from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 

@@ -14,11 +14,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from leasekit.events.logger import warn_once
-from leasekit.gate.calls import ActiveCall, enclosing_calls
-from leasekit.gate.write_gate import WriteGate
-from leasekit.output.durability import syncing
-from leasekit.replication import WAIT_CANCELLED, WAIT_FUNCTION
+from leasekit.backends.postgres.replication import WAIT_CANCELLED, WAIT_FUNCTION
+from leasekit.holds.calls import ActiveCall, enclosing_calls
+from leasekit.holds.files.durability import syncing
+from leasekit.holds.gate import WriteGate
+from leasekit.records.events.logger import warn_once
 from leases import OutcomeUnknown, raise_if_interrupt
 
 OFF: Final = 0  # values of PRAGMA synchronous

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
-from leasekit.concurrency.context import current_task
-from leasekit.concurrency.synchronous import run_synchronously
-from leasekit.gate.calls import ActiveCall
-from leasekit.gate.write_gate import WriteCounts, WriteGate
+from leasekit.holds.calls import ActiveCall
+from leasekit.holds.gate import WriteCounts, WriteGate
 from leasekit.sql.adapters.base import Adapter, TransactionWatch, sqlstate_of
 from leasekit.sql.statements import COUNT_WRITES
+from leasekit.util.context import current_task
+from leasekit.util.synchronous import run_synchronously
 from leases import raise_if_interrupt, suppress_errors
 
 HAD_FAILED: Final = "25P02"  # the SQLSTATE of any statement after an error in its transaction

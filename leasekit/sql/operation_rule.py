@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from leasekit.effects.replay_rule import rule_of
-from leasekit.effects.step_call import StepCall
-from leasekit.effects.steps import steps_of
-from leasekit.effects.stored_format import ANY_SAVER, ANY_STEP, Act
-from leasekit.gate.write_gate import WriteGate
+from leasekit.holds.effects.replay_rule import rule_of
+from leasekit.holds.effects.step_call import StepCall
+from leasekit.holds.effects.steps import steps_of
+from leasekit.holds.gate import WriteGate
+from leasekit.records.steps.stored_format import ANY_SAVER, ANY_STEP, Act
 
 SOURCE: Final = "record_once"
 MARK: Final = Act([ANY_STEP, ANY_SAVER], None, ())

@@ -11,7 +11,7 @@ from leasekit.backends.base import Parameters, Row, clock, with_list
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
-from leasekit.jobs.operations import read_installation, read_name_states
+from leasekit.records.jobs.operations import read_installation, read_name_states
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leases import to_seconds

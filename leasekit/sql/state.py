@@ -6,8 +6,8 @@ import secrets
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 
-from leasekit.gate.write_gate import WriteGate
-from leasekit.jobs.operations import OperationScope
+from leasekit.holds.gate import WriteGate
+from leasekit.records.jobs.operations import OperationScope
 from leasekit.sql.open_transactions import OpenTransactions
 from leases import LARGEST
 

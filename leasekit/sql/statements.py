@@ -6,7 +6,7 @@ A name in braces is a parameter. Each adapter replaces it with its driver's plac
 from collections.abc import Mapping
 from typing import Final
 
-from leasekit.replication import HAS_STANDBYS, REQUIRE_DURABLE_COMMIT
+from leasekit.backends.postgres.replication import HAS_STANDBYS, REQUIRE_DURABLE_COMMIT
 
 CREATE_LOCK: Final = 7809632219779426  # every release must use the same key
 

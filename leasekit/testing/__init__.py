@@ -29,19 +29,19 @@ from typing import Any
 from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate
-from leasekit.callables import check_function
 from leasekit.errors import GiveUp, JobConflict, Retry
 from leasekit.holds.held import Held
-from leasekit.jobs.store import JobStore
 from leasekit.queue.api import add
 from leasekit.queue.results import result
 from leasekit.queue.status import status
+from leasekit.records.jobs.store import JobStore
 from leasekit.testing.exploration import WARNINGS, Summary, Violation, explore_subject
 from leasekit.testing.replay import check_retry
 from leasekit.testing.schedule import Subject, private_database
 from leasekit.testing.single_attempt import attempt_settings, run_attempt
 from leasekit.testing.states import read_files
 from leasekit.testing.tracing import UserCode
+from leasekit.util.callables import check_function
 from leases import to_seconds
 
 __all__ = ["Summary", "Violation", "check_replay", "explore", "reset", "run_job"]

@@ -15,9 +15,9 @@ from leasekit.testing.tracing import MAX_VISITS
 
 # Imported on first use, which would be in every worker.
 WORKER_MODULES: Final = (
-    "leasekit.effects.functions",
-    "leasekit.tools.wrapper",
-    "leasekit.output.publish",
+    "leasekit.holds.effects.functions",
+    "leasekit.agents.tools.wrapper",
+    "leasekit.holds.files.publish",
     "leasekit.sql",
     "leasekit.sql.coroutines",
 )

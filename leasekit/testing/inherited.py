@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, Final, NoReturn
 
-from leasekit.worker import django_connections
+from leasekit.queue.worker import django_connections
 
 FIRST_DESCRIPTOR: Final = 3  # after the standard streams
 OWNER_KEY: Final = "leasekit.testing.pid"

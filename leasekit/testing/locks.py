@@ -15,7 +15,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from leasekit.callables import has_type
+from leasekit.util.callables import has_type
 
 COUNT_WAITERS: Final = """
 SELECT count(*) FROM pg_locks WHERE NOT granted AND %s = ANY(pg_blocking_pids(pid))

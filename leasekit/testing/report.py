@@ -11,10 +11,10 @@ from itertools import takewhile
 from typing import Final
 
 from leasekit.errors import DEPARTURE_PREFIX
-from leasekit.events.reader import Event
+from leasekit.records.events.reader import Event
 from leasekit.testing.schedule import Action, Run
 from leasekit.testing.tracing import Location, format_traceback
-from leasekit.text import escape_unprintable
+from leasekit.util.text import escape_unprintable
 
 MAX_STATE_LENGTH: Final = 400  # characters
 STATE_CONTEXT_LENGTH: Final = 80  # before the first difference between two long states

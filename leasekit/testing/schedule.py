@@ -14,19 +14,19 @@ from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 from leasekit.backends.base import clock
-from leasekit.backends.sqlite import connect
+from leasekit.backends.sqlite.backend import connect
 from leasekit.backends.urls import DB_VARIABLE
-from leasekit.events.reader import Event, history
-from leasekit.lease.statements import EXPIRE_LEASES
 from leasekit.queue.api import add
 from leasekit.queue.status import status
+from leasekit.queue.worker.dispatch import Handler
+from leasekit.records.events.reader import Event, history
+from leasekit.records.leases.statements import EXPIRE_LEASES
 from leasekit.testing import inherited, states
 from leasekit.testing.locks import Locks, is_blocking
 from leasekit.testing.processes import Child, ProcessGroup
 from leasekit.testing.single_attempt import attempt_settings
 from leasekit.testing.tracing import Location, Point, Trace, UserCode
 from leasekit.testing.worker_process import Finished, Reached, Task, run_worker
-from leasekit.worker.dispatch import Handler
 from leases import LeaseTable
 
 POLL_SECONDS: Final = 0.1

@@ -15,21 +15,21 @@ from typing import Any, Final, NamedTuple
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import RetryPolicy
-from leasekit.effects.steps import steps_of
-from leasekit.events.model import NewEvent
+from leasekit.holds.effects.steps import steps_of
 from leasekit.holds.held import Held, gate_of
-from leasekit.jobs import sql
-from leasekit.jobs.claims import Claim
-from leasekit.jobs.events import claim_event
-from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.jobs.store import QueueStep
-from leasekit.jobs.transitions import JobRecord
-from leasekit.worker.async_executor import AsyncExecutor
-from leasekit.worker.dispatch import combine, combine_async
-from leasekit.worker.inline_executor import InlineExecutor
-from leasekit.worker.loop import Worker
-from leasekit.worker.reporting import Reporter
-from leasekit.worker.settings import WorkerSettings, check_settings
+from leasekit.queue.worker.async_executor import AsyncExecutor
+from leasekit.queue.worker.dispatch import combine, combine_async
+from leasekit.queue.worker.inline_executor import InlineExecutor
+from leasekit.queue.worker.loop import Worker
+from leasekit.queue.worker.reporting import Reporter
+from leasekit.queue.worker.settings import WorkerSettings, check_settings
+from leasekit.records.events.model import NewEvent
+from leasekit.records.jobs import sql
+from leasekit.records.jobs.claims import Claim
+from leasekit.records.jobs.events import claim_event
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.jobs.store import QueueStep
+from leasekit.records.jobs.transitions import JobRecord
 from leases import LARGEST, Lease
 
 TTL_SECONDS: Final = 30.0  # the default of `work`

@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import SIDECAR_SUFFIXES, connect, is_database
-from leasekit.output.listing import is_staging_name
+from leasekit.backends.sqlite.backend import SIDECAR_SUFFIXES, connect, is_database
+from leasekit.holds.files.listing import is_staging_name
 
 # The tables of SQLite and of this project differ after a takeover, even for a correct handler.
 LIST_TABLES: Final = """

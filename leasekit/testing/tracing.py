@@ -18,12 +18,12 @@ from typing import Any, Final, Literal, NamedTuple, cast
 
 import leases
 from leasekit.holds.held import Held
-from leasekit.worker.dispatch import AsyncHandler, Handler
+from leasekit.queue.worker.dispatch import AsyncHandler, Handler
 
 MAX_VISITS: Final = 3  # to each line; enough to get from one pass of a loop into the next
 INSTALL_DIRECTORIES: Final = frozenset(("site-packages", "dist-packages"))
 LEASEKIT_DIRECTORY: Final = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
-CALLING_MODULES: Final = "leasekit.effects.functions", "leasekit.tools.wrapper"
+CALLING_MODULES: Final = "leasekit.holds.effects.functions", "leasekit.agents.tools.wrapper"
 
 # Before a line, after the function of an effect, or after the handler.
 PointKind = Literal["line", "effect", "return"]

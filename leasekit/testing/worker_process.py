@@ -9,14 +9,14 @@ from multiprocessing.connection import Connection
 from typing import Final, NamedTuple
 
 from leasekit.errors import ToolConflict
-from leasekit.events.logger import redirect_events
 from leasekit.queue.status import status
+from leasekit.queue.worker.dispatch import Handler
+from leasekit.queue.worker.settings import WorkerSettings
+from leasekit.records.events.logger import redirect_events
 from leasekit.testing import inherited
 from leasekit.testing.locks import Locks, find_locks
 from leasekit.testing.single_attempt import run_attempt
 from leasekit.testing.tracing import Location, Point, Trace, Tracer, UserCode, format_traceback
-from leasekit.worker.dispatch import Handler
-from leasekit.worker.settings import WorkerSettings
 
 MAX_ATTEMPTS: Final = 5  # for each process; the default of `work`
 

@@ -7,7 +7,7 @@ import json
 import random
 import unittest
 
-from leasekit.agents.replies import EventStream
+from leasekit.agents.models.replies import EventStream
 from tests.support.slow import slow
 
 LINE_ENDS = b"\n", b"\r\n", b"\r"

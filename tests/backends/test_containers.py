@@ -116,7 +116,7 @@ class SameWorkerIdTest(HoldTestCase):
 
     def setUp(self):
         super().setUp()
-        patch = mock.patch("leasekit.lease.client.worker_id", lambda: "box:1")
+        patch = mock.patch("leasekit.holds.lease_client.worker_id", lambda: "box:1")
         patch.start()
         self.addCleanup(patch.stop)
 

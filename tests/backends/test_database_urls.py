@@ -7,7 +7,7 @@ from unittest import mock
 
 import leasekit
 from leasekit.backends.urls import check_command_line, locate
-from leasekit.redaction import redact_url
+from leasekit.util.redaction import redact_url
 from leases import LeaseTable
 from tests.support.commands import CommandTest
 

@@ -10,8 +10,8 @@ from unittest import mock
 
 import leasekit
 import leases
-from leasekit.backends import disk_space, idle_checkpoint
-from leasekit.backends.sqlite import SQLiteBackend
+from leasekit.backends.sqlite import disk_space, idle_checkpoint
+from leasekit.backends.sqlite.backend import SQLiteBackend
 from tests.core.helpers import (
     MultiprocessTestCase,
     copy_directory,
@@ -325,7 +325,7 @@ class FullDiskTest(IdleCheckpointTestCase):
 
 @slow
 class WalResetTest(IdleCheckpointTestCase):
-    """tests/crash/test_wal_reset.py shows that a restart during a checkpoint loses a commit."""
+    """crash/test_wal_reset.py shows that a restart during a checkpoint loses a commit."""
 
     def assert_no_restart(self, prepare):
         def compete():

@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 
 from leasekit import add
 from leasekit.backends.urls import locate
-from leasekit.jobs.store import JobStore
+from leasekit.records.jobs.store import JobStore
 from tests.backends.support import HandleTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.interrupts import interrupt_each_step

@@ -25,10 +25,10 @@ from leasekit.__main__ import main
 from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import RetryPolicy, retry_briefly
-from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession, SQLiteTransaction
-from leasekit.effects import intents
-from leasekit.lease import grants, statements
-from leasekit.lease.client import LeaseClient
+from leasekit.backends.sqlite.backend import SQLiteBackend, SQLiteSession, SQLiteTransaction
+from leasekit.holds.lease_client import LeaseClient
+from leasekit.records.leases import grants, statements
+from leasekit.records.steps import intents
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
@@ -75,7 +75,7 @@ class RetryTest(HoldTestCase):
             "holds.hold",
             "backends.outage",
             "queue.results",
-            "worker.loop",
+            "queue.worker.loop",
         )
         for module in modules:
             patch = mock.patch(f"leasekit.{module}.time", self.time)
@@ -206,7 +206,7 @@ class RetryTest(HoldTestCase):
             with (
                 self.subTest(name),
                 mock.patch.object(SQLiteBackend, "is_server", True),
-                mock.patch("leasekit.worker.loop.check_row_security"),
+                mock.patch("leasekit.queue.worker.loop.check_row_security"),
                 mock.patch.object(owner, name, call),
                 mock.patch("leasekit.backends.base.time", self.time),  # for the requeue's delay
             ):
@@ -221,7 +221,7 @@ class RetryTest(HoldTestCase):
             raise FileNotFoundError(directory)
 
         with (
-            mock.patch("leasekit.output.publish.copy_permissions", remove_staging_dir),
+            mock.patch("leasekit.holds.files.publish.copy_permissions", remove_staging_dir),
             mock.patch.object(LeaseClient, "describe_loss", side_effect=UNAVAILABLE),
         ):
             manager = hold("job", output=self.file, ttl=6)

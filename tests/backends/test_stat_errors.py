@@ -7,8 +7,8 @@ import time
 from unittest import mock
 
 from leasekit import JobUnfinished, add, connect, result, status, work
-from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import is_transient
+from leasekit.backends.sqlite.lock_holder import explain_error
 from leasekit.backends.urls import locate
 from tests.support.core import failing_stat
 from tests.support.interrupts import time_out_by_signal

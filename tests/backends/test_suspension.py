@@ -6,7 +6,7 @@ import threading
 import time
 import unittest
 
-from leasekit.backends.suspension import allow_suspension, defer_suspension, prevent_suspension
+from leasekit.util.suspension import allow_suspension, defer_suspension, prevent_suspension
 from tests.support.slow import slow
 
 

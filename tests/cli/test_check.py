@@ -132,7 +132,7 @@ class UnavailableTest(DatabaseTestCase):
         self.populate()
         with closing(sqlite3.connect(self.db)) as writer:
             writer.executescript("PRAGMA journal_mode = DELETE; BEGIN EXCLUSIVE; DELETE FROM sink")
-            with mock.patch("leasekit.backends.sqlite.BUSY_TIMEOUT_SECONDS", 0):
+            with mock.patch("leasekit.backends.sqlite.backend.BUSY_TIMEOUT_SECONDS", 0):
                 self.assert_refused("check", message="locked")
 
 

@@ -8,7 +8,7 @@ from argparse import ArgumentTypeError
 from datetime import timedelta
 
 from leasekit import add, coroutines, edit, forget, hold, status
-from leasekit.cli.durations import parse_duration
+from leasekit.cli.options import parse_duration
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest
 from tests.support.holds import run_empty_block, write_output
 from tests.support.queues import QueueTestCase

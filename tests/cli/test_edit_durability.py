@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from unittest import mock
 
-from leasekit.files import copies
+from leasekit.holds.files import copies
 from tests.cli.edits import OLD, EditCommandTestCase, quoted_paths
 
 

@@ -18,7 +18,7 @@ from unittest import mock
 from leasekit import hold
 from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.exits import CommandError
-from leasekit.files import copies, swap
+from leasekit.holds.files import copies, swap
 from tests.cli.edits import OLD, EditCommandTestCase, quoted_paths
 from tests.support.commands import LIMIT_AFTER_START, TIMEOUT_SECONDS, patched_leases
 from tests.support.settings import make_executable
@@ -328,7 +328,7 @@ class MergeResultTest(EditCommandTestCase):
         def write() -> None:
             self.file.write_text(text)
 
-        return mock.patch("leasekit.files.edit.EditContextManager.confirm", side_effect=write)
+        return mock.patch("leasekit.holds.files.edit.EditContextManager.confirm", side_effect=write)
 
     def assert_default_merge(self) -> None:
         versions = OLD, f"{OLD}a\ndone\n", f"{OLD}b\ndone\n"

@@ -96,7 +96,7 @@ __main__.main(["effect", "mail", "echo", "receipt"])"""
         program = """
 import signal, sys
 from leasekit import __main__
-from leasekit.effects import store
+from leasekit.records.steps import store
 def begin(session, call, begin=store.begin):
     signal.raise_signal(signal.SIGTERM)
     return begin(session, call)

@@ -10,10 +10,10 @@ from unittest import mock
 
 from leasekit import add, cancel, hold, resolve, status
 from leasekit.backends.shared_session import SharedSession
-from leasekit.concurrency.synchronous import run_synchronously
 from leasekit.holds.held import gate_of
-from leasekit.jobs.lock_waits import Blockage
-from tests.events.support import HistoryTestCase, fail
+from leasekit.records.jobs.lock_waits import Blockage
+from leasekit.util.synchronous import run_synchronously
+from tests.records.events.support import HistoryTestCase, fail
 from tests.support.commands import CommandTest
 from tests.support.queues import succeed
 from tests.support.slow import slow

@@ -11,7 +11,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import add
-from leasekit.backends.lock_holder import (
+from leasekit.backends.sqlite.lock_holder import (
     _command_summary,
     describe_lock_holder,
     explain_error,
@@ -81,7 +81,10 @@ class LockHolderTest(CommandTest):
         def read(path: str) -> str:
             return listings.pop() if path == "/proc/locks" and listings else read_proc(path)
 
-        with write_lock(self.db), mock.patch("leasekit.backends.lock_holder.read_proc", read):
+        with (
+            write_lock(self.db),
+            mock.patch("leasekit.backends.sqlite.lock_holder.read_proc", read),
+        ):
             self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
     def test_command_summary_allows_spaces_in_the_path_of_the_program(self) -> None:
@@ -94,7 +97,9 @@ class LockHolderTest(CommandTest):
             "title of worker secret\0": "title of worker",
             "python\0-c\0import os\nos.pause()\0": "python -c import",
         }.items():
-            with mock.patch("leasekit.backends.lock_holder.read_proc", return_value=command_line):
+            with mock.patch(
+                "leasekit.backends.sqlite.lock_holder.read_proc", return_value=command_line
+            ):
                 self.assertEqual(_command_summary("1"), summary)
 
     def test_command_summary_shows_leases_instead_of_python(self) -> None:

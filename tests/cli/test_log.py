@@ -10,8 +10,8 @@ from datetime import datetime, timedelta, timezone
 from unittest import mock
 
 from leasekit import add, history, hold
-from leasekit.events.model import format_seconds
-from leasekit.events.reader import HistoryReader
+from leasekit.records.events.model import format_seconds
+from leasekit.records.events.reader import HistoryReader
 from tests.cli.support import LogTestCase
 from tests.support.commands import LEASES, TIMEOUT_SECONDS
 from tests.support.holds import clock_ahead, run_empty_block

@@ -24,7 +24,7 @@ SPECIAL_NAMES: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "отчё�
 SPECIAL_ARGUMENTS: Final = *SPECIAL_NAMES, "--", "", "a=b='{name}'"
 CANCEL_AFTER_RENAME: Final = """
 from leasekit import cancel
-from leasekit.output.publish import StagedFile
+from leasekit.holds.files.publish import StagedFile
 def replace_then_cancel(staged, replace=StagedFile.replace):
     replace(staged)
     cancel("a")

@@ -14,7 +14,7 @@ from pathlib import Path
 from unittest import mock
 
 from leasekit import Held, add, cancel, hold, status, work
-from leasekit.backends import sqlite
+from leasekit.backends.sqlite import backend as sqlite
 from leasekit.cli.display.columns import width_of
 from leasekit.queue.status import STATES
 from tests.support.commands import CommandTest
@@ -39,7 +39,7 @@ class StateTest(QueueTestCase):
             if held.name == "bad":
                 raise ZeroDivisionError
 
-        with mock.patch("leasekit.worker.loop.time.sleep", side_effect=InterruptedError):
+        with mock.patch("leasekit.queue.worker.loop.time.sleep", side_effect=InterruptedError):
             self.assertRaises(InterruptedError, work, handler, attempts=2)
         self.assertEqual(observed[0]["done"], "running")
         self.assertEqual(observed[1]["bad"], "running")

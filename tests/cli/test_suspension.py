@@ -26,7 +26,7 @@ def pause_then_check(database):
 leases._Database._check_file = pause_then_check"""
 # Every renewal is refused, as after a long pause, so the lease expires and is claimed again.
 REFUSE_RENEWALS: Final = """
-from leasekit.backends import sqlite
+from leasekit.backends.sqlite import backend as sqlite
 sqlite._SessionLeaseTable.renew = lambda *_, **__: None"""
 # Creates a marker file when `leases` waits for a lease or for the database.
 REPORT_WAITING: Final = """
@@ -143,7 +143,7 @@ class SuspensionTest(CommandTest):
         self.run_in_process("add", "a")
         self.assertEqual(signal.pthread_sigmask(signal.SIG_BLOCK, ()), blocked)
         with (
-            mock.patch("leasekit.backends.suspension._suspension_lock") as lock,
+            mock.patch("leasekit.util.suspension._suspension_lock") as lock,
             hold("a", db=self.db),
         ):
             pass

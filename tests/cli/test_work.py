@@ -12,7 +12,7 @@ from unittest import mock
 
 from leasekit import retry
 from leasekit.backends.urls import locate
-from leasekit.events.logger import warn_once
+from leasekit.records.events.logger import warn_once
 from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, Terminal, patched_leases
 from tests.support.slow import slow

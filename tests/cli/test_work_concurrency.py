@@ -15,12 +15,12 @@ from tests.support.slow import slow
 # A job's --limit expires only once the file NAME.expire exists.
 LIMIT_ON_REQUEST: Final = """
 import os
-from leasekit.worker.attempt import Attempt
+from leasekit.queue.worker.attempt import Attempt
 Attempt.seconds_past_limit = lambda self: 0 if os.path.exists(f"{self.name}.expire") else -1"""
 # While a command runs, a poll of the database takes two seconds.
 SLOW_POLL: Final = """
 import time
-from leasekit.jobs.store import JobStore
+from leasekit.records.jobs.store import JobStore
 def poll_slowly(store, request, poll=JobStore.poll, **options):
     time.sleep(2 if request.excluded else 0)
     return poll(store, request, **options)
@@ -28,7 +28,7 @@ JobStore.poll = poll_slowly"""
 # The worker receives a signal just after it has claimed its jobs. It prints each command it starts.
 SIGNAL_AFTER_CLAIM: Final = """
 import os
-from leasekit.jobs.store import JobStore
+from leasekit.records.jobs.store import JobStore
 def claim_then_signal(*arguments, claim=JobStore.complete_and_claim):
     step = claim(*arguments)
     os.kill(os.getpid(), {signum})

@@ -12,9 +12,9 @@ from unittest import mock
 import leasekit
 import leases
 from leasekit import hold
-from leasekit.backends.sqlite import SQLiteSession
-from leasekit.jobs import schema
-from leasekit.lease.renewal import RenewalScheduler
+from leasekit.backends.sqlite.backend import SQLiteSession
+from leasekit.holds.renewal import RenewalScheduler
+from leasekit.records.jobs import schema
 from leases import LeaseTable
 from tests.core.helpers import (
     JOURNAL_MODES,

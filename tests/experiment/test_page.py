@@ -1,6 +1,6 @@
 """Test that the generated page matches its source, the model checker and results.json.
 
-Its behavior in a browser is tested in tests/browser/.
+Its behavior in a browser is tested in tests/experiment/browser/.
 """
 
 from __future__ import annotations

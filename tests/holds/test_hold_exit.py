@@ -13,8 +13,8 @@ from functools import partial
 from unittest import mock
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.effects import intents
-from leasekit.lease import grants
+from leasekit.records.leases import grants
+from leasekit.records.steps import intents
 from leases import FencedSink, LeaseTable, reconcile
 from tests.support.forks import error_in_forked_child
 from tests.support.holds import (
@@ -208,9 +208,9 @@ class CleanupTest(HoldTestCase):
 
         before = set(threading.enumerate())
         for module, effect in (
-            ("lease.renewal", KeyboardInterrupt),
-            ("lease.renewal", start_then_interrupt),
-            ("concurrency.timer", start_then_interrupt),
+            ("holds.renewal", KeyboardInterrupt),
+            ("holds.renewal", start_then_interrupt),
+            ("util.timer", start_then_interrupt),
         ):
             with (
                 self.subTest(module),

@@ -14,7 +14,7 @@ from contextlib import suppress
 from unittest import mock
 
 from leasekit import coroutines, edit, hold
-from leasekit.jobs.values import to_kept_result
+from leasekit.records.jobs.values import to_kept_result
 from tests.support.core import DatabaseTest
 from tests.support.interrupts import time_out_at_each_point, time_out_by_signal
 from tests.support.slow import slow

@@ -7,7 +7,7 @@ Every directory requires PostgreSQL and psycopg. The table lists what each requi
     etcd/       etcd
     uwsgi/      uWSGI
     agents/     the groups `dev` and `agents`
-    chaos/      PgBouncer, the group `dev`, and several minutes
+    survey/     the packages of benchmarks/survey
 
 support/ contains the fixtures that they share. The tests start their own servers on the loopback
 interface, with the programs listed in tools/servers. To run one directory:

@@ -11,7 +11,16 @@ from graphlib import TopologicalSorter
 from tests.support.slow import slow
 from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 
-FRAMEWORKS = {"adapters": ("django", "sqlalchemy"), "langgraph": ("langgraph",)}  # by directory
+FRAMEWORKS = {  # by directory or module
+    "adapters": ("django", "sqlalchemy"),
+    "graphs": ("langgraph",),
+    "langgraph": ("langgraph",),
+}
+# `Held.tool` and `Held.effect` load the code for agents when they first need it.
+UPWARD_IMPORTS = (
+    ("leasekit.holds.held", "leasekit.agents.tools.wrapper"),
+    ("leasekit.holds.held", "leasekit.agents.replay.holder"),
+)
 NEWER_MODULES = ("annotationlib",)  # of the standard library, since Python 3.14
 
 
@@ -51,6 +60,8 @@ class ImportTest(unittest.TestCase):
     @slow
     def test_leasekit_imports_no_higher_layer_and_has_no_cycles(self):
         graph = import_graph("leasekit")
+        for module, dependency in UPWARD_IMPORTS:
+            graph[module].remove(dependency)
         self.assert_no_cycles(graph)
         for module, dependencies in graph.items():
             for dependency in dependencies:
@@ -69,11 +80,10 @@ class ImportTest(unittest.TestCase):
     @slow
     def test_packages_need_no_third_party_code_except_the_drivers(self):
         for path in source_files("leasekit"):
-            frameworks = FRAMEWORKS.get(path.parent.name, ())
+            frameworks = FRAMEWORKS.get(path.parent.name) or FRAMEWORKS.get(path.stem, ())
             self.assert_imports_only(path, "leases", "leasekit", "psycopg", *frameworks)
         for path in source_files("experiment"):
-            if not path.is_relative_to(PROJECT_ROOT / "experiment/survey"):
-                self.assert_imports_only(path, "leases", "run_experiment", "experiment")
+            self.assert_imports_only(path, "leases", "run_experiment", "experiment")
 
     def test_library_imports_neither_logging_nor_datetime(self):
         packages = {name.partition(".")[0] for name in imported_names(PROJECT_ROOT / "leases.py")}
@@ -93,7 +103,7 @@ class SourceRulesTest(unittest.TestCase):
         paths = [
             path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
         ]
-        names = "lease/statements", "postgres/tables"
+        names = "backends/postgres/tables", "records/leases/statements"
         self.assertEqual(paths, [PROJECT_ROOT / f"leasekit/{name}.py" for name in names])
 
     def test_only_one_module_reads_the_private_state_of_langgraph(self):
@@ -103,7 +113,7 @@ class SourceRulesTest(unittest.TestCase):
         paths = [
             path for path in source_files("leasekit") if private.search(path.read_text("utf-8"))
         ]
-        self.assertEqual(paths, [PROJECT_ROOT / "leasekit/langgraph_internals.py"])
+        self.assertEqual(paths, [PROJECT_ROOT / "leasekit/agents/langgraph_internals.py"])
 
     def test_queue_sql_is_only_in_the_schema_and_sql_modules(self):
         statement = re.compile("(FROM|JOIN|INTO|UPDATE|TABLE) leases_queue")
@@ -111,5 +121,5 @@ class SourceRulesTest(unittest.TestCase):
             path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
         ]
         self.assertEqual(
-            paths, [PROJECT_ROOT / f"leasekit/jobs/{name}.py" for name in ("schema", "sql")]
+            paths, [PROJECT_ROOT / f"leasekit/records/jobs/{name}.py" for name in ("schema", "sql")]
         )

@@ -42,18 +42,6 @@ class DocumentedNamesTest(unittest.TestCase):
                 except ModuleNotFoundError as error:
                     self.assertIn(error.name, ("psycopg", "langgraph"))
 
-    def test_result_types_keep_their_earlier_import_paths(self):
-        for module, names in {
-            "events.reader": ["Event"],
-            "events.retention": ["Retention"],
-            "files.edit": ["HeldCopy"],
-            "queue.details": ["Details", "StepStatus"],
-            "queue.status": ["Job", "Status", "UnknownEffect"],
-        }.items():
-            for name in names:
-                earlier = pkgutil.resolve_name(f"leasekit.{module}:{name}")
-                self.assertIs(earlier, getattr(leasekit, name))
-
 
 class PublicApiTest(QueueTestCase):
     def test_retry_accepts_the_keyword_name(self):
@@ -62,12 +50,6 @@ class PublicApiTest(QueueTestCase):
         self.assertRaises(TypeError, leasekit.retry, name=None)
         self.assertEqual(leasekit.retry(name="a"), ["a"])
         self.assertEqual(self.jobs("state"), [("open",), ("given up",)])
-
-    def test_holding_hold_works_as_a_function_and_as_a_module(self):
-        from leasekit.holding import Holding, hold
-
-        self.assertIsInstance(hold("a"), Holding)
-        self.assertIsInstance(hold.hold("a"), hold.Holding)
 
     def test_dir_lists_every_export(self):
         spec = find_spec("leasekit")

@@ -6,12 +6,12 @@ import re
 from typing import get_args
 
 import leasekit
+from leasekit.agents.graphs import turn_table
 from leasekit.cli.commands.status import STEP_FLAGS
 from leasekit.cli.exits import ExitStatus
-from leasekit.events.logger import WARNING_KINDS
-from leasekit.events.model import EventKind
-from leasekit.jobs.sql import MARK_LOST_RESULTS
-from leasekit.langgraph import turn_table
+from leasekit.records.events.logger import WARNING_KINDS
+from leasekit.records.events.model import EventKind
+from leasekit.records.jobs.sql import MARK_LOST_RESULTS
 from leasekit.sql import DDL, TABLES
 from tests.project.documentation import code_blocks
 from tests.support.commands import ROOT, CommandTest

@@ -6,8 +6,8 @@ from unittest import mock
 
 from leasekit import GiveUp, add, cancel, forget, retry
 from leasekit.cli.commands import retry as retry_command
-from leasekit.jobs import transitions
-from leasekit.jobs.store import JobStore
+from leasekit.records.jobs import transitions
+from leasekit.records.jobs.store import JobStore
 from tests.support.queues import QueueTestCase
 
 

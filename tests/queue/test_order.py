@@ -4,7 +4,7 @@ import asyncio
 from unittest import mock
 
 from leasekit import add, cancel, coroutines, hold, retry, status
-from leasekit.jobs.sql import PROMOTION_PAGE_SIZE
+from leasekit.records.jobs.sql import PROMOTION_PAGE_SIZE
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow

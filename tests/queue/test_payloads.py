@@ -31,8 +31,8 @@ from leasekit import (
     work,
 )
 from leasekit.backends.urls import locate
-from leasekit.jobs.store import JobStore
-from leasekit.jobs.values import MAX_JSON_BYTES
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.jobs.values import MAX_JSON_BYTES
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import JSON_VALUES, QueueTestCase, echo
 from tests.support.slow import slow

@@ -14,7 +14,7 @@ from typing import Any, Final
 from unittest import mock
 
 import leasekit
-from leasekit.jobs import schema
+from leasekit.records.jobs import schema
 from tests.records import old_programs
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest
 

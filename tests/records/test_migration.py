@@ -12,8 +12,8 @@ from unittest import mock
 import leasekit
 from leasekit import SchemaTooNew
 from leasekit.backends.urls import locate
-from leasekit.events.sql import TABLES as HISTORY_TABLES
-from leasekit.jobs import schema
+from leasekit.records.events.sql import TABLES as HISTORY_TABLES
+from leasekit.records.jobs import schema
 from tests.records.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
@@ -27,7 +27,7 @@ sys.stdin.readline()
 add(sys.argv[1], payload=1)"""
 DIE_BEFORE_COMMIT: Final = """
 import os
-from leasekit.backends.sqlite import SQLiteTransaction
+from leasekit.backends.sqlite.backend import SQLiteTransaction
 def change_then_die(transaction, statements, change=SQLiteTransaction.change_schema):
     change(transaction, statements)
     os._exit(9)

@@ -25,7 +25,7 @@ from collections.abc import Hashable, Iterator
 from enum import Enum
 from typing import Final, NamedTuple
 
-from leasekit.lease.rules import CANCEL_OWNER, is_same_grant
+from leasekit.records.leases.rules import CANCEL_OWNER, is_same_grant
 from leases import Lease, LeaseRow
 from tests.sql.model_holder import (
     ENDED,

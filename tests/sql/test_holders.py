@@ -24,9 +24,9 @@ from leasekit import (
     status,
 )
 from leasekit.backends.urls import locate
-from leasekit.lease.client import LeaseClient
+from leasekit.holds.lease_client import LeaseClient
+from leasekit.queue.worker.attempt import Attempt
 from leasekit.sql import coroutines
-from leasekit.worker.attempt import Attempt
 from leases import FencedSink
 from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS

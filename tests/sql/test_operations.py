@@ -5,7 +5,7 @@ from datetime import timedelta
 from unittest import mock
 
 from leasekit import LeaseLost, SchemaTooNew, add, cancel, forget, retry
-from leasekit.jobs.operations import OperationScope
+from leasekit.records.jobs.operations import OperationScope
 from leasekit.sql import statements
 from tests.sql.support import OperationTestCase
 from tests.support.slow import slow

@@ -6,7 +6,7 @@ from contextlib import suppress
 from unittest import mock
 
 from leasekit import LeaseLost, add, coroutines, sql
-from leasekit.worker.loop import Worker
+from leasekit.queue.worker.loop import Worker
 from tests.sql.support import SqlTestCase
 
 

@@ -8,8 +8,8 @@ from subprocess import PIPE, Popen
 from unittest import mock
 
 from leasekit import Retry, status
-from leasekit.jobs import blocked
-from leasekit.jobs.lock_waits import Blockage
+from leasekit.records.jobs import blocked
+from leasekit.records.jobs.lock_waits import Blockage
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.slow import slow
 

@@ -64,8 +64,8 @@ def report_pauses(directory):
 def _report_slow_calls(report_since):
     """Report renewals and completions that fail or are slow. The TTLs of the tests are short."""
     from leasekit.backends.retry import is_transient
-    from leasekit.jobs.store import JobStore
-    from leasekit.lease.renewal import RenewalScheduler, _Renewal
+    from leasekit.holds.renewal import RenewalScheduler, _Renewal
+    from leasekit.records.jobs.store import JobStore
 
     state = threading.local()
 

@@ -31,8 +31,8 @@ POSIX_ONLY = {
         cli.test_command_line.MessageTest.test_unencodable_characters_are_escaped
         cli.test_command_line.MessageTest.test_unset_leases_db_is_a_one_line_usage_error
         cli.test_command_line.MessageTest.test_run_works_with_closed_standard_streams
-        lease.test_outage.WaitingCommandTest
-        worker.test_queue_outage.SignalTest
+        holds.test_outage.WaitingCommandTest
+        queue.worker.test_queue_outage.SignalTest
         cli.test_effect_command
         cli.test_run
         cli.test_run_cleanup
@@ -56,13 +56,13 @@ POSIX_ONLY = {
         records.test_migration.ReadOnlyTest.test_run_once_sees_a_cancelled_job_during_the_migration
     """,
     "`edit` requires POSIX": """
-        files.test_edit
-        files.test_edit_leases
-        files.test_unpublished_copies
+        holds.files.test_edit
+        holds.files.test_edit_leases
+        holds.files.test_unpublished_copies
         cli.test_edit_command
         cli.test_edit_durability
         cli.test_edit_merge
-        files.test_swap.SystemCallTest
+        holds.files.test_swap.SystemCallTest
     """,
     "it requires POSIX signals or a pseudo-terminal": """
         experiment.test_standalone.StandaloneOutputTest.test_pause_option_selects_signals
@@ -87,16 +87,16 @@ POSIX_ONLY = {
     """,
     "it requires POSIX file permissions": """
         cli.test_salvage.SalvageTest.test_queue_application_data_and_settings_are_kept
-        output.test_publish.ReplacementTest.test_write_only_mode_is_preserved
-        output.test_publish.ReplacementTest.test_mode_is_preserved
-        output.test_publish.UnusableOutputTest.test_unwritable_directory_is_rejected_before_the_block
+        holds.files.test_publish.ReplacementTest.test_write_only_mode_is_preserved
+        holds.files.test_publish.ReplacementTest.test_mode_is_preserved
+        holds.files.test_publish.UnusableOutputTest.test_unwritable_directory_is_rejected_before_the_block
     """,
     "it uses fork, fcntl, pread or fsync on a directory": """
         core.test_other_platforms.WindowsModelTest
         project.test_guides.GuideCodeTest.test_publish_rejects_the_file_of_a_stale_epoch
     """,
     "Windows cannot rename or delete an open file": """
-        lease.test_lease_loss.LossTest.test_file_stays_fenced_after_the_database_is_replaced
+        holds.test_lease_loss.LossTest.test_file_stays_fenced_after_the_database_is_replaced
         core.test_replaced_file.ReplacedFileTest.test_link_to_the_same_file_is_not_a_replacement
     """,
     "on Windows, SQLite gives a link to a database its own WAL": """
@@ -110,12 +110,12 @@ POSIX_ONLY = {
 }
 NEED_SYMLINKS = """
     experiment.test_experiment_cli.ExperimentCommandTest.test_save_follows_symlinks
-    output.test_publish.OutputPathTest.test_symlink_is_followed_and_preserved
-    output.test_publish.OutputPathTest.test_paths_that_resemble_staging_directories_are_kept
-    output.test_publish.OutputPathTest.test_all_paths_to_a_file_share_one_lease
-    output.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
-    worker.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
-    worker.test_worker.CancelTest.test_job_cancelled_while_staging_behind_a_symlink_does_not_start
+    holds.files.test_publish.OutputPathTest.test_symlink_is_followed_and_preserved
+    holds.files.test_publish.OutputPathTest.test_paths_that_resemble_staging_directories_are_kept
+    holds.files.test_publish.OutputPathTest.test_all_paths_to_a_file_share_one_lease
+    holds.files.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
+    queue.worker.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
+    queue.worker.test_worker.CancelTest.test_job_cancelled_while_staging_behind_a_symlink_does_not_start
 """
 
 

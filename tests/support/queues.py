@@ -49,7 +49,7 @@ class QueueTestCase(HoldTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.clock = FastForwardClock()
-        for module in ("backends.base", "worker.loop", "worker.polling"):
+        for module in ("backends.base", "queue.worker.loop", "queue.worker.polling"):
             patch = mock.patch(f"leasekit.{module}.time", self.clock)
             patch.start()
             self.addCleanup(patch.stop)

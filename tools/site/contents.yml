@@ -71,12 +71,12 @@ subtrees:
       - file: docs/reference/experiment
       - file: docs/concepts/model-checker
       - file: benchmarks/README
-      - file: experiment/survey/README
-      - file: experiment/survey/details
+      - file: benchmarks/survey/README
+      - file: benchmarks/survey/details
       - file: docs/guides/custom-stores
       - file: docs/contributing/architecture
       - file: docs/contributing/testing
       - file: experiment/README
       - file: experiment/web/README
-      - file: tests/crash/README
+      - file: tests/faults/crash/README
       - file: tools/README

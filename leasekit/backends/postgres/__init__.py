@@ -8,12 +8,3 @@ A URL can name the schema of the tables as it would for psql, as in
 Connection poolers reject or ignore that startup option, so the backend removes it and sets
 `search_path` in each transaction instead.
 """
-
-from leases import LeasesError
-
-try:
-    from leasekit.backends.postgres.backend import PostgresBackend as PostgresBackend
-except ImportError:
-    raise LeasesError(
-        "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1.2'"
-    ) from None

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from itertools import zip_longest
 from typing import Final
 
-from leasekit.backends import insert_order
 from leasekit.backends.base import QUEUE_TABLE, BulkChange, Query, Row
+from leasekit.backends.postgres import insert_order
 
 Select = Callable[[list[Query]], list[list[Row]]]
 

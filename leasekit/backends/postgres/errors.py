@@ -8,10 +8,10 @@ from typing import Final
 
 import psycopg
 
+from leasekit.backends.postgres.connection import WRONG_SESSION_SQLSTATES
+from leasekit.backends.postgres.driver import Refused, one_line
+from leasekit.backends.postgres.rejections import POOLER_MISCONFIGURATION
 from leasekit.errors import ServerBusy, ServerError, Unfit
-from leasekit.postgres.connection import WRONG_SESSION_SQLSTATES
-from leasekit.postgres.driver import Refused, one_line
-from leasekit.postgres.rejections import POOLER_MISCONFIGURATION
 
 TRANSIENT_SQLSTATES: Final = (  # codes, or classes of codes
     "08",  # connection exception

@@ -10,11 +10,11 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Row
+from leasekit.backends.postgres.base import LOCK_FOR_CREATE
+from leasekit.backends.postgres.connection import COMMIT, ConnectionManager, Statement
+from leasekit.backends.postgres.tables import CREATE_LEASE
+from leasekit.backends.postgres.urls import IDENTIFIER, parse_schema
 from leasekit.errors import ServerError
-from leasekit.postgres.base import LOCK_FOR_CREATE
-from leasekit.postgres.connection import COMMIT, ConnectionManager, Statement
-from leasekit.postgres.tables import CREATE_LEASE
-from leasekit.postgres.urls import IDENTIFIER, parse_schema
 from leases import LeaseRow
 
 OLD_SCHEMA: Final = "public"

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from typing import Final, TypeVar
 
 from leasekit.backends.base import clock
+from leasekit.backends.postgres.connection import BEGIN, COMMIT, Statement
 from leasekit.backends.postgres.dialect import READ_CLOCK, render_sql
-from leasekit.postgres.connection import BEGIN, COMMIT, Statement
-from leasekit.postgres.tables import LeaseOperations
+from leasekit.backends.postgres.tables import LeaseOperations
 from leases import Lease, LeaseRow, check_name
 
 JITTER_MS: Final = 100  # latency can make equal clocks appear to differ by this much

@@ -6,14 +6,13 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.backends.suspension import allow_suspension
-from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.name_lists import NameListOptions, parse_with_null_option, read_names
-from leasekit.cli.options import create_parser
-from leasekit.jobs import values
-from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.cli.options import create_parser, parse_duration
 from leasekit.queue import api
+from leasekit.records.jobs import values
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.util.suspension import allow_suspension
 
 USAGE: Final = """\
 [--payload JSON|@FILE] [--queue Q] [--delay TIME]

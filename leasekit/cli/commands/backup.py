@@ -10,15 +10,20 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import SIDECAR_SUFFIXES, connect_reader, database_files, is_database
+from leasekit.backends.sqlite.backend import (
+    SIDECAR_SUFFIXES,
+    connect_reader,
+    database_files,
+    is_database,
+)
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import check_file
 from leasekit.errors import Taken
+from leasekit.holds.files.publish import StagedFile
 from leasekit.holds.hold import hold
-from leasekit.output.publish import StagedFile
 from leases import LeaseLost, describe_shared_mount
 
 DESCRIPTION: Final = """\

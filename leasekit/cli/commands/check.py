@@ -12,7 +12,7 @@ from leasekit.cli.display.shell import format_command, quote
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import Problem, check_database
-from leasekit.text import escape_unprintable
+from leasekit.util.text import escape_unprintable
 from leases import describe_shared_mount
 
 EPILOG: Final = """\

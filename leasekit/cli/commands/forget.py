@@ -6,9 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import for_each_name, usage_errors
-from leasekit.cli.options import NameOptions, create_parser
+from leasekit.cli.options import NameOptions, create_parser, parse_duration
 from leasekit.queue import api
 
 USAGE: Final = "[--db PATH] [-q] [-v] [--before TIME] [NAME ...]"

@@ -11,16 +11,15 @@ from datetime import datetime
 from typing import Final, NoReturn
 
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS, POLL_SECONDS, RetryPolicy
-from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import configure_output, describe_error, flush_output
 from leasekit.cli.display.verbose import format_event, format_time
-from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
-from leasekit.cli.options import NameOptions, create_parser
-from leasekit.events.model import is_problem
-from leasekit.events.reader import Event, HistoryReader
-from leasekit.text import escape_unprintable
+from leasekit.cli.options import NameOptions, create_parser, parse_duration
+from leasekit.records.events.model import is_problem
+from leasekit.records.events.reader import Event, HistoryReader
+from leasekit.util.suspension import allow_suspension
+from leasekit.util.text import escape_unprintable
 
 USAGE: Final = """\
 [--db PATH] [-q] [--since TIME] [--failed] [--follow]

@@ -23,11 +23,11 @@ from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import NoLeaseTables, check_file, lost_attempts
-from leasekit.events.logger import log_event
-from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
-from leasekit.events.recorder import record_separately
-from leasekit.jobs import schema, sql
-from leasekit.lease.statements import RAISE_FLOOR
+from leasekit.records.events.logger import log_event
+from leasekit.records.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
+from leasekit.records.events.recorder import record_separately
+from leasekit.records.jobs import schema, sql
+from leasekit.records.leases.statements import RAISE_FLOOR
 from leases import Leases, Sink
 
 DESCRIPTION: Final = """\

@@ -10,9 +10,9 @@ from leasekit.backends.pool import connect
 from leasekit.cli.display.causes import digest_keys, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.jobs import values
 from leasekit.queue import api
 from leasekit.queue.status import Report, read_report
+from leasekit.records.jobs import values
 
 USAGE: Final = """\
 NAME [NAME ...] STEP --attempt N

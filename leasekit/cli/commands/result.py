@@ -6,12 +6,11 @@ import json
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.backends.suspension import allow_suspension
-from leasekit.cli.durations import parse_duration_or_forever
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
-from leasekit.cli.options import Options, create_parser
+from leasekit.cli.options import Options, create_parser, parse_duration_or_forever
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable
 from leasekit.queue import results
+from leasekit.util.suspension import allow_suspension
 
 DESCRIPTION: Final = """\
 Print the result of a job as one line of JSON: what its command wrote to

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.cli.durations import parse_duration_or_forever
 from leasekit.cli.exits import usage_errors
-from leasekit.cli.options import Options, create_parser
-from leasekit.events.retention import retention as apply_retention
+from leasekit.cli.options import Options, create_parser, parse_duration_or_forever
+from leasekit.records.events.retention import retention as apply_retention
 
 USAGE: Final = "[--db PATH] [-v] [--max-age TIME] [--max-events N]"
 DESCRIPTION: Final = """\

@@ -14,9 +14,9 @@ from leasekit.cli.display.causes import CauseKey, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
 from leasekit.cli.options import create_parser
-from leasekit.jobs.sql import COUNT_UNKNOWN
 from leasekit.queue import api
 from leasekit.queue.status import read_report
+from leasekit.records.jobs.sql import COUNT_UNKNOWN
 
 USAGE: Final = """\
 [--db PATH] [-q] [-v] [--queue Q] [--same-reason]

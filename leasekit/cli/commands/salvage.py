@@ -16,19 +16,23 @@ from functools import cache, partial
 from typing import Final
 
 from leasekit.backends.base import QUEUE_TABLE
-from leasekit.backends.sqlite import connect_reader, database_files
+from leasekit.backends.sqlite.backend import connect_reader, database_files
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.display.messages import print_message
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.recovery.hidden_damage import has_misplaced_version
 from leasekit.cli.recovery.integrity import is_storage_error, shorten
 from leasekit.cli.recovery.sqlite_pages import PageReader
-from leasekit.cli.recovery.table_copy import ROW_VERSIONS, copy_table, decode_text
-from leasekit.jobs.schema import GET_VERSION, VERSION_TABLE, check_version
-from leasekit.jobs.sql import LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS
-from leasekit.output.permissions import copy_permissions
+from leasekit.cli.recovery.table_copy import (
+    ROW_VERSIONS,
+    copy_table,
+    decode_text,
+    has_misplaced_version,
+)
+from leasekit.holds.files.permissions import copy_permissions
+from leasekit.records.jobs.schema import GET_VERSION, VERSION_TABLE, check_version
+from leasekit.records.jobs.sql import LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS
 from leases import FULL_FSYNC, describe_shared_mount
 
 DESCRIPTION: Final = """\

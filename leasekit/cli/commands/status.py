@@ -9,26 +9,24 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from leasekit.backends.lock_holder import describe_lock_holder
 from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 from leasekit.backends.spool import PAGE_ROWS
-from leasekit.backends.suspension import allow_suspension
+from leasekit.backends.sqlite.lock_holder import describe_lock_holder
 from leasekit.backends.urls import locate
 from leasekit.cli.commands.log import to_json_object
 from leasekit.cli.display.health import describe_problem, format_metrics, list_problems
 from leasekit.cli.display.job_details import format_job
 from leasekit.cli.display.messages import configure_output, flush_output, print_message
 from leasekit.cli.display.overview import format_overview
-from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, usage_errors
-from leasekit.cli.options import NameOptions, create_parser
+from leasekit.cli.options import NameOptions, create_parser, parse_duration
 from leasekit.errors import ServerError
-from leasekit.events.reader import HistoryReader
-from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.jobs.sql import MAX_REQUEUES
 from leasekit.queue.details import Details
-from leasekit.queue.requeues import find_requeued
-from leasekit.queue.status import Job, Report, read_report
+from leasekit.queue.status import Job, Report, find_requeued, read_report
+from leasekit.records.events.reader import HistoryReader
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.jobs.sql import MAX_REQUEUES
+from leasekit.util.suspension import allow_suspension
 
 # These are in the JSON only if they are true.
 STEP_FLAGS: Final = "conflict", "owed", "reply", "discardable", "skipped"

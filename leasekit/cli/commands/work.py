@@ -20,12 +20,12 @@ from leasekit.cli.process.execution import (
     parse_command,
 )
 from leasekit.cli.process.signals import Signals
-from leasekit.events.logger import log_event
-from leasekit.events.model import NO_RESULT_DETAIL, NewEvent
-from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.worker.loop import Worker
-from leasekit.worker.reporting import Reporter
-from leasekit.worker.settings import MAX_CONCURRENCY, check_settings
+from leasekit.queue.worker.loop import Worker
+from leasekit.queue.worker.reporting import Reporter
+from leasekit.queue.worker.settings import MAX_CONCURRENCY, check_settings
+from leasekit.records.events.logger import log_event
+from leasekit.records.events.model import NO_RESULT_DETAIL, NewEvent
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
 
 USAGE: Final = """\
 [--queue Q]... [-j N] [--forever] [--grace TIME]

@@ -9,10 +9,10 @@ from heapq import nlargest
 from itertools import islice
 from typing import Final
 
-from leasekit.events.model import BLOCKED_DETAIL, format_seconds
-from leasekit.jobs.names import quoted
 from leasekit.queue.status import STATES, Job, Report
-from leasekit.text import escape_unprintable
+from leasekit.records.events.model import BLOCKED_DETAIL, format_seconds
+from leasekit.records.jobs.names import quoted
+from leasekit.util.text import escape_unprintable
 
 HOLD_STATES: Final = "held", "unknown"
 JOB_STATES: Final = (*(state for state in STATES if state != "held"), "unknown")

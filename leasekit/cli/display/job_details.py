@@ -15,10 +15,10 @@ from leasekit.cli.display.causes import (
 from leasekit.cli.display.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.display.verbose import format_event, format_time
-from leasekit.events.reader import Event
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.status import Job
-from leasekit.text import escape_unprintable
+from leasekit.records.events.reader import Event
+from leasekit.util.text import escape_unprintable
 
 LABEL_WIDTH: Final = len("first error")
 OWED_ADVICE: Final = {

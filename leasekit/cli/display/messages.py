@@ -8,9 +8,9 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-from leasekit.backends.lock_holder import explain_error
-from leasekit.redaction import redact_message
-from leasekit.text import escape_unprintable
+from leasekit.backends.sqlite.lock_holder import explain_error
+from leasekit.util.redaction import redact_message
+from leasekit.util.text import escape_unprintable
 
 
 def print_message(text: str) -> None:

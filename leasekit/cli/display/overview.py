@@ -24,9 +24,9 @@ from leasekit.cli.display.columns import (
     width_of,
 )
 from leasekit.cli.display.shell import format_command
-from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue.status import Job, Report
-from leasekit.text import escape_unprintable
+from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.util.text import escape_unprintable
 
 MAX_ROWS: Final = 15  # in an abbreviated table
 MAX_NAME_WIDTH: Final = 30  # in an abbreviated table

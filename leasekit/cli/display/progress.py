@@ -8,7 +8,7 @@ from typing import Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.cli.display.messages import print_message
-from leasekit.worker.loop import Worker
+from leasekit.queue.worker.loop import Worker
 
 INTERVAL_SECONDS: Final = 1.0
 MAX_TIME_FRACTION: Final = 1 / 50  # for counting the jobs that are left, in a very long queue

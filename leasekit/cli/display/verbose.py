@@ -9,8 +9,8 @@ from datetime import date, datetime
 from typing import Final
 
 from leasekit.cli.display.messages import print_message
-from leasekit.events.logger import redirect_events
-from leasekit.events.model import NewEvent
+from leasekit.records.events.logger import redirect_events
+from leasekit.records.events.model import NewEvent
 
 KIND_WIDTH: Final = len("taken_over")
 

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 from leasekit.cli.display.messages import describe_error
 from leasekit.cli.exits import CommandError, ExitStatus
-from leasekit.text import storable_text
+from leasekit.util.text import storable_text
 
 MAX_STEM_LENGTH: Final = 200  # leaves room for the epoch and the suffix in 255 bytes
 HASH_LENGTH: Final = 16  # hexadecimal digits

@@ -23,12 +23,12 @@ from leasekit.cli.process.signals import Signals
 from leasekit.cli.process.spawning import InvalidArguments
 from leasekit.errors import is_final
 from leasekit.holds.held import Held
-from leasekit.jobs.names import NAME_PLACEHOLDER
-from leasekit.jobs.outcomes import Verdict, VerdictKind
-from leasekit.worker import exits
-from leasekit.worker.attempt import Attempt
-from leasekit.worker.exits import HandlerExit
-from leasekit.worker.loop import Executor, Worker
+from leasekit.queue.worker import exits
+from leasekit.queue.worker.attempt import Attempt
+from leasekit.queue.worker.exits import HandlerExit
+from leasekit.queue.worker.loop import Executor, Worker
+from leasekit.records.jobs.names import NAME_PLACEHOLDER
+from leasekit.records.jobs.outcomes import Verdict, VerdictKind
 
 CANNOT_START_STATUSES: Final = ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE
 

@@ -10,8 +10,8 @@ from contextlib import suppress
 
 from leasekit.backends.base import Backend
 from leasekit.cli.process.effect_context import fallback_directories
-from leasekit.jobs import values
-from leasekit.jobs.outcomes import NO_RESULT, JobResult
+from leasekit.records.jobs import values
+from leasekit.records.jobs.outcomes import NO_RESULT, JobResult
 
 
 class JobFiles:

@@ -6,7 +6,7 @@ import os
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from leasekit.backends.lock_holder import read_proc
+from leasekit.backends.sqlite.lock_holder import read_proc
 
 ZOMBIE: Final = "Z"
 # Indexes into the fields of /proc/PID/stat that follow the command name; see proc(5).

@@ -9,8 +9,8 @@ import time
 from types import FrameType
 from typing import Final
 
-from leasekit.backends.suspension import deferred_signals, suspend
 from leasekit.cli.exits import Interrupted
+from leasekit.util.suspension import deferred_signals, suspend
 
 SIGNAL_POLL_SECONDS: Final = 0.025  # between checks for signals and for a lost lease
 IDLE_POLL_SECONDS: Final = 0.05  # the same while no COMMAND is running

@@ -10,9 +10,9 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.sqlite import connect_reader, idle_version, render_sql
-from leasekit.jobs import schema, sql
-from leasekit.lease.statements import FLOOR_RESOURCE
+from leasekit.backends.sqlite.backend import connect_reader, idle_version, render_sql
+from leasekit.records.jobs import schema, sql
+from leasekit.records.leases.statements import FLOOR_RESOURCE
 from leases import LARGEST, MIN_MARGIN, LeasesError
 
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem

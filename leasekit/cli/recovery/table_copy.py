@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Any, Final
 
 from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE
 from leasekit.cli.display.messages import print_message
-from leasekit.cli.recovery.hidden_damage import has_erased_text
 from leasekit.cli.recovery.integrity import MAX_EXAMPLES, is_corruption, is_storage_error, shorten
-from leasekit.cli.recovery.sqlite_pages import GET_ROOT_PAGE, PageReader
-from leasekit.events.sql import EVENT_TABLE
-from leasekit.jobs.schema import EFFECT_TABLE, GENERATION_TABLE
-from leasekit.jobs.sql import EFFECT_VERSION, ROW_VERSION
-from leasekit.lease.statements import FLOOR_RESOURCE
+from leasekit.cli.recovery.sqlite_pages import GET_ROOT_PAGE, NULL_TYPE, PageReader
+from leasekit.records.events.sql import EVENT_TABLE
+from leasekit.records.jobs.schema import (
+    EFFECT_TABLE,
+    GENERATION_TABLE,
+    OLD_VERSION,
+    VERSION,
+    VERSION_TABLE,
+)
+from leasekit.records.jobs.sql import EFFECT_VERSION, ROW_VERSION
+from leasekit.records.leases.statements import FLOOR_RESOURCE
 
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
 # expression that is greatest for the latest version.
@@ -29,6 +35,32 @@ ROW_VERSIONS: Final = {
 NAMED_TABLES: Final = EVENT_TABLE, GENERATION_TABLE, "leases_fence", "leases_salvaged"
 ERASED_RESULT: Final = "the result was erased by damage to the database"
 INVALID_TEXT: Final = object()
+HAS_KNOWN_VERSION: Final = f"""
+SELECT count(*) = 0 OR count(*) = 1 AND max(version) > {OLD_VERSION} AND max(version) <= {VERSION}
+FROM {VERSION_TABLE}
+"""
+
+
+def has_erased_text(values: Iterable[object]) -> bool:
+    """Return whether a row of one of our tables ends on a zeroed page. We store no NUL."""
+    return any(isinstance(value, str) and "\0" in value for value in values)
+
+
+def has_misplaced_version(source: sqlite3.Connection, read_pages: Callable[[], PageReader]) -> bool:
+    """Return whether the table of the queue's version has the rows of another table.
+
+    The version is the rowid, so a query takes any row for one. Only the stored record differs: it
+    has NULL in place of the rowid, and no more fields than the table has columns.
+    """
+    with suppress(sqlite3.DatabaseError):
+        if source.execute(HAS_KNOWN_VERSION).fetchone()[0]:
+            return False  # `read_pages` copies the whole file
+    columns = source.execute(f"PRAGMA table_info({VERSION_TABLE})").fetchall()
+    return any(
+        types[:1] != [NULL_TYPE] or len(types) > len(columns)
+        for (root_page,) in source.execute(GET_ROOT_PAGE, (VERSION_TABLE,)).fetchall()
+        for types in read_pages().list_serial_types(root_page)
+    )
 
 
 def copy_table(

@@ -19,7 +19,7 @@ PROCESSES.set_forkserver_preload(
         "anthropic.resources",
         "openai.resources.chat.chat",
         "openai.resources.responses.responses",
-        "leasekit.agents.clients",
+        "leasekit.agents.models.clients",
         "leasekit.backends.postgres",
     ]
 )

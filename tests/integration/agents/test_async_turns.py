@@ -10,8 +10,8 @@ from langgraph.types import Command, interrupt
 
 from leasekit import coroutines
 from leasekit.agents import current, tool
+from leasekit.agents.graphs.thread_lease import ThreadLease
 from leasekit.langgraph import turn
-from leasekit.langgraph.thread_lease import ThreadLease
 from tests.integration.agents.turns import TurnTestCase, in_sequence, reply
 
 

@@ -14,9 +14,9 @@ from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 
 from leasekit import GiveUp, NotPerformed, Retry, retry
-from leasekit.effects import store
+from leasekit.records.steps import store
 from leasekit.testing import run_job
-from tests.effects.support import EffectTestCase
+from tests.holds.effects.support import EffectTestCase
 from tests.integration.support.backend import PostgresQueueTestCase
 
 MAX_ATTEMPTS = 8

@@ -14,8 +14,8 @@ import langgraph.graph
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
-from leasekit import GiveUp, langgraph_internals, retry
-from leasekit.agents import current
+from leasekit import GiveUp, retry
+from leasekit.agents import current, langgraph_internals
 from leasekit.langgraph import fenced
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase

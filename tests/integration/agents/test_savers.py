@@ -42,8 +42,8 @@ from leasekit import (
     status,
     work,
 )
-from leasekit.events.logger import warn_once
 from leasekit.langgraph import fenced
+from leasekit.records.events.logger import warn_once
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 

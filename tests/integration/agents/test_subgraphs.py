@@ -16,9 +16,9 @@ from langgraph.func import task
 from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import GiveUp, NotPerformed, Retry
-from leasekit.effects import store
+from leasekit.records.steps import store
 from leasekit.testing import run_job
-from tests.effects.support import EffectTestCase
+from tests.holds.effects.support import EffectTestCase
 from tests.integration.agents.graphs import CONFIG, graph_of
 from tests.support.holds import TIMEOUT_SECONDS
 

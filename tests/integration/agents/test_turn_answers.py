@@ -19,8 +19,8 @@ from leasekit import (
     sql,
 )
 from leasekit.agents import current, tool
-from leasekit.events.logger import warn_once
 from leasekit.langgraph import turn
+from leasekit.records.events.logger import warn_once
 from tests.integration.agents.graphs import CONFIG
 from tests.integration.agents.models import URL
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence, reply

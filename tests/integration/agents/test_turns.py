@@ -24,8 +24,8 @@ from leasekit import (
     work,
 )
 from leasekit.agents import tool
+from leasekit.agents.graphs.thread_lease import ThreadLease
 from leasekit.langgraph import fenced, turn
-from leasekit.langgraph.thread_lease import ThreadLease
 from tests.integration.agents.graphs import CONFIG
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence, reply
 from tests.integration.support.backend import PostgresMixin
@@ -257,7 +257,7 @@ class TurnTest(TurnTestCase):
         )
 
     def test_langgraph_with_other_internals_is_refused(self):
-        with mock.patch("leasekit.langgraph_internals.find_run", return_value=None):
+        with mock.patch("leasekit.agents.langgraph_internals.find_run", return_value=None):
             self.assertRaisesRegex(TypeError, "internals", self.run_turn, "a")
 
     def test_misuse_is_refused(self):

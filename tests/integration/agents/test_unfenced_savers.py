@@ -13,7 +13,7 @@ from langgraph.types import Command, Send, interrupt
 
 from leasekit import Retry
 from leasekit.testing import run_job
-from tests.effects.support import EffectTestCase
+from tests.holds.effects.support import EffectTestCase
 from tests.integration.agents.graphs import CONFIG, State, graph_of
 
 

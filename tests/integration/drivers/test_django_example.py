@@ -30,7 +30,7 @@ def work(handler, **options):
         if held.attempt == 2:
             raise OSError("after the email")
 
-    with mock.patch("leasekit.jobs.transitions.MAX_BACKOFF_MS", 10):
+    with mock.patch("leasekit.records.jobs.transitions.MAX_BACKOFF_MS", 10):
         real_work(unreliable, **options)
 
 real_work, leasekit.work = leasekit.work, work

@@ -14,7 +14,7 @@ from psycopg import IsolationLevel
 from psycopg.errors import SerializationFailure
 
 from leasekit import LeaseLost, add, coroutines, forget, retry
-from leasekit.lease.client import LeaseClient
+from leasekit.holds.lease_client import LeaseClient
 from leasekit.sql import coroutines as async_sql
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.integration.support.backend import PostgresMixin

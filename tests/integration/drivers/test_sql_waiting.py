@@ -81,7 +81,10 @@ class JobTest(ServerTestCase):
                 end_pause()
             self.seal(held)
 
-        with self.paused_writer() as end_pause, mock.patch("leasekit.jobs.blocked.MAX_WAITS", 1):
+        with (
+            self.paused_writer() as end_pause,
+            mock.patch("leasekit.records.jobs.blocked.MAX_WAITS", 1),
+        ):
             self.assertEqual(self.work_once(handler), [])
 
     def test_callers_timeouts_and_limit_use_no_attempt(self):

@@ -16,8 +16,8 @@ from sqlalchemy import orm, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 from leasekit import add, coroutines, sql
+from leasekit.queue.worker import sqlalchemy_transactions
 from leasekit.sql.statements import COUNT_WRITES
-from leasekit.worker import sqlalchemy_transactions
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
 from tests.support.commands import CommandTest

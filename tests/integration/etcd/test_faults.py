@@ -27,7 +27,7 @@ from tools import servers
 
 # A broken store whose sink accepts every write.
 UNFENCED: Final = """
-from leasekit.postgres import tables
+from leasekit.backends.postgres import tables
 from leasekit.postgres import FencedSink, LeaseTable
 
 tables.outcome_of = lambda *_: "written"

@@ -211,7 +211,7 @@ class RowsTest(EtcdTestCase):
             sink.seal(name, 1)
         real_request = sink._request
         with mock.patch.object(sink, "_request", request):
-            with mock.patch("leasekit.etcd.store.LARGE_RANGE_ROWS", 20):
+            with mock.patch("leasekit.backends.etcd.store.LARGE_RANGE_ROWS", 20):
                 self.assertEqual([row.resource for row in sink.rows()], names)
         self.assertLess(sum(counts), 13 * len(names))  # one range would count 20 for each
 

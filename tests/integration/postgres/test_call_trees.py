@@ -3,7 +3,7 @@
 python3 -m unittest tests.integration.postgres.test_call_trees
 """
 
-from tests.gate import test_call_trees
+from tests.holds import test_call_trees
 from tests.integration.support.backend import PostgresQueueTestCase
 
 

@@ -14,10 +14,12 @@ from leasekit import EffectUnknown, LeaseLost, add
 from leasekit.backends.base import worker_id
 from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.backends.urls import locate
-from leasekit.effects import intents, store
-from leasekit.effects.transitions import Call, Caller
-from leasekit.jobs import sql
-from tests.effects import (
+from leasekit.records.jobs import sql
+from leasekit.records.steps import intents, store
+from leasekit.records.steps.model import Call, Caller
+from tests.agents import test_tool_values, test_tools
+from tests.holds import test_calls_in_flight, test_nested_calls
+from tests.holds.effects import (
     test_admission,
     test_jobs,
     test_owed_steps,
@@ -25,15 +27,13 @@ from tests.effects import (
     test_repair,
     test_steps,
 )
-from tests.effects.support import EffectTestCase
-from tests.gate import test_calls_in_flight, test_nested_calls
+from tests.holds.effects.support import EffectTestCase
 from tests.integration.support.backend import (
     COUNT_LOCK_WAITERS,
     PostgresQueueTestCase,
 )
+from tests.queue.worker import test_retry_and_give_up
 from tests.support.holds import TIMEOUT_SECONDS
-from tests.tools import test_tool_values, test_tools
-from tests.worker import test_retry_and_give_up
 
 
 class PostgresJobTestCase(PostgresQueueTestCase):

@@ -12,16 +12,16 @@ from unittest import mock
 import psycopg
 
 from leasekit import Done, Taken, add, history, hold
+from leasekit.backends.postgres.connection import ConnectionManager
 from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.backends.urls import locate
-from leasekit.events.reader import HistoryReader
-from leasekit.events.sql import INSERT_EVENT
-from leasekit.postgres.connection import ConnectionManager
+from leasekit.records.events.reader import HistoryReader
+from leasekit.records.events.sql import INSERT_EVENT
 from tests.cli import test_health, test_log
 from tests.cli.support import LogTestCase
-from tests.events import test_holds, test_jobs, test_reading, test_retention, test_steps
-from tests.events.support import HistoryTestCase
 from tests.integration.support.backend import PostgresMixin, PostgresQueueTestCase
+from tests.records.events import test_holds, test_jobs, test_reading, test_retention, test_steps
+from tests.records.events.support import HistoryTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.queues import succeed
 
@@ -138,7 +138,7 @@ class ServerHistoryTest(PostgresQueueTestCase, HistoryTestCase):
     def test_taken_reports_the_deadline_by_this_machines_clock(self):
         with self.hold(), self.assertRaises(Taken) as raised:
             self.execute("UPDATE lease SET deadline = {now} + 60000")
-            with mock.patch("leasekit.lease.grants.clock", return_value=10**12):
+            with mock.patch("leasekit.records.leases.grants.clock", return_value=10**12):
                 run_empty_block(hold("job"))
         self.assertAlmostEqual(raised.exception.until.timestamp(), 10**9 + 45, delta=15)
 

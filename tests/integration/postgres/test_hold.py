@@ -22,13 +22,13 @@ from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
 from leasekit.backends.postgres import PostgresBackend
+from leasekit.backends.postgres.connection import ConnectionManager
+from leasekit.backends.postgres.driver import Connection, connect
 from leasekit.backends.postgres.errors import to_server_error
 from leasekit.backends.postgres.schema_choice import choose_schema
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
-from leasekit.postgres.connection import ConnectionManager
-from leasekit.postgres.driver import Connection, connect
 from leases import LeaseLost, reconcile
 from tests.cli import test_run
 from tests.holds import test_other_thread
@@ -144,7 +144,7 @@ class ConnectionErrorTest(CommandTest):
     def test_backend_makes_one_connection_attempt_with_its_default_timeout(self) -> None:
         backend = locate(f"postgresql://127.0.0.1:{self.port}/jobs")
         with mock.patch(
-            "leasekit.postgres.connection.connect", side_effect=TRANSIENT_ERRORS[0]
+            "leasekit.backends.postgres.connection.connect", side_effect=TRANSIENT_ERRORS[0]
         ) as mock_connect:
             self.assertRaises(ServerError, backend.exists)
             self.assertRaises(ServerError, backend.session, 0.1)
@@ -290,7 +290,7 @@ class PostgresHoldTest(PostgresMixin, HoldTestCase):
                 raise errors.pop()
             return connect(server, seconds)
 
-        with mock.patch("leasekit.postgres.connection.connect", connect_later):
+        with mock.patch("leasekit.backends.postgres.connection.connect", connect_later):
             run_empty_block(hold("job"))
         self.assertEqual(errors, [])
         self.assertEqual(self.query("SELECT epoch, deadline FROM lease"), [(1, 0)])

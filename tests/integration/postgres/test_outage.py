@@ -23,10 +23,10 @@ import psycopg
 from leasekit import hold
 from leasekit.backends.base import Query
 from leasekit.backends.postgres import PostgresBackend
+from leasekit.backends.postgres.driver import connect
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
-from leasekit.postgres.driver import connect
 from leases import OutcomeUnknown
 from tests.support.holds import SHORT_TTL_SECONDS, TIMEOUT_SECONDS, run_empty_block
 from tests.support.supervisor import wait_until

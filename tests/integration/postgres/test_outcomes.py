@@ -12,8 +12,8 @@ import psycopg
 from leasekit import add, coroutines, work
 from leasekit.sql import create_tables, fence
 from tests.integration.support.backend import PostgresMixin
+from tests.queue.worker import test_outcomes
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
-from tests.worker import test_outcomes
 
 SLEEP = "SELECT pg_sleep(%s)"
 LIST_SLEEPERS = "SELECT query FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
@@ -44,7 +44,7 @@ class InterruptedQueryTest(PostgresMixin, HoldTestCase):
 
         with (
             psycopg.connect(self.url) as connection,
-            mock.patch("leasekit.worker.inline_executor.INTERRUPT_SECONDS", 0.1),
+            mock.patch("leasekit.queue.worker.inline_executor.INTERRUPT_SECONDS", 0.1),
         ):
             create_tables(connection)
             connection.commit()

@@ -10,11 +10,11 @@ import psycopg
 
 import leasekit
 from leasekit import sql
+from leasekit.backends.postgres.prepared import MIN_USES
 from leasekit.backends.urls import locate
-from leasekit.jobs.claims import ClaimRequest
-from leasekit.jobs.store import JobStore
-from leasekit.lease import grants
-from leasekit.postgres.prepared import MIN_USES
+from leasekit.records.jobs.claims import ClaimRequest
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.leases import grants
 from leases import Lease
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase
@@ -95,7 +95,9 @@ class PlanTest(PostgresMixin, HoldTestCase):
         self.run_jobs(1)
 
     def run_batches(self):
-        with mock.patch("leasekit.postgres.prepared.MIN_USES", 0):  # none, as behind a pooler
+        with mock.patch(
+            "leasekit.backends.postgres.prepared.MIN_USES", 0
+        ):  # none, as behind a pooler
             self.run_jobs(16)
 
     def run_prepared(self):

@@ -12,8 +12,8 @@ from unittest import mock
 import psycopg
 
 from leasekit import Unfit, add, add_many, connect, coroutines, history, result
+from leasekit.backends.postgres.prepared import MIN_USES
 from leasekit.backends.urls import locate
-from leasekit.postgres.prepared import MIN_USES
 from tests.integration.support.backend import PostgresQueueTestCase
 from tests.integration.support.postgres import server
 from tests.support.queues import JSON_VALUES, echo
@@ -108,7 +108,9 @@ class PreparedTest(PostgresQueueTestCase):
         def count_scanned_rows(max_plan_age):
             count = "SELECT pg_stat_get_xact_tuples_returned('leases_queue'::regclass)", {}
             lookup = "{frequent} SELECT 1 FROM leases_queue WHERE name = {name}", {"name": "job"}
-            with mock.patch("leasekit.postgres.prepared.MAX_PLAN_AGE_SECONDS", max_plan_age):
+            with mock.patch(
+                "leasekit.backends.postgres.prepared.MAX_PLAN_AGE_SECONDS", max_plan_age
+            ):
                 ((before,),), _, ((after,),) = session.read(count, lookup, count).results
             return after - before
 

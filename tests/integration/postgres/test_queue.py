@@ -20,19 +20,19 @@ import psycopg
 from leasekit import Held, Taken, add, cancel, hold, retry, status
 from leasekit.backends.base import clock
 from leasekit.backends.postgres import PostgresBackend, dialect
+from leasekit.backends.postgres.connection import ConnectionManager
+from leasekit.backends.postgres.driver import Connection, connect
 from leasekit.backends.postgres.session import BEGIN_WRITE, PostgresTransaction
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
-from leasekit.jobs import sql, transitions
-from leasekit.jobs.admission import Admission
-from leasekit.jobs.claims import ClaimRequest
-from leasekit.jobs.rows import job_queries
-from leasekit.jobs.store import JobStore
-from leasekit.jobs.transitions import JobRecord
 from leasekit.postgres import fresh
-from leasekit.postgres.connection import ConnectionManager
-from leasekit.postgres.driver import Connection, connect
+from leasekit.records.jobs import sql, transitions
+from leasekit.records.jobs.admission import Admission
+from leasekit.records.jobs.claims import ClaimRequest
+from leasekit.records.jobs.rows import job_queries
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.jobs.transitions import JobRecord
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
 from tests.integration.support.backend import (
@@ -41,7 +41,6 @@ from tests.integration.support.backend import (
     PostgresMixin,
     PostgresQueueTestCase,
 )
-from tests.jobs import test_reference_rules
 from tests.queue import (
     test_bulk_commands,
     test_default_database,
@@ -49,10 +48,7 @@ from tests.queue import (
     test_order,
     test_payloads,
 )
-from tests.support.commands import CommandTest
-from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
-from tests.support.queues import succeed
-from tests.worker import (
+from tests.queue.worker import (
     test_around,
     test_async_worker,
     test_concurrency,
@@ -63,6 +59,10 @@ from tests.worker import (
     test_stalled_workers,
     test_worker,
 )
+from tests.records import test_reference_rules
+from tests.support.commands import CommandTest
+from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
+from tests.support.queues import succeed
 
 INSERT_MANY_JOBS: Final = """
 INSERT INTO leases_queue (name, state, due)
@@ -386,7 +386,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         run_empty_block(hold("a"))
         self.query("UPDATE leases_queue SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
         denied = PermissionError(errno.EACCES, "denied")
-        with mock.patch("leasekit.output.publish.remove_staging_dir", side_effect=denied):
+        with mock.patch("leasekit.holds.files.publish.remove_staging_dir", side_effect=denied):
             cancel("a")
             self.query(f"UPDATE leases_queue SET place = '{self.folder}/x' RETURNING 1")
             self.assertRaises(PermissionError, cancel, "a")
@@ -412,7 +412,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
             return complete_and_claim(jobs, *args, **kwargs)
 
         with (
-            mock.patch("leasekit.postgres.connection.connect", connect_later),
+            mock.patch("leasekit.backends.postgres.connection.connect", connect_later),
             mock.patch.object(JobStore, "complete_and_claim", claim_during_outage),
         ):
             self.assertEqual(self.work(succeed, attempts=1), [])

@@ -10,13 +10,13 @@ from unittest import mock
 import psycopg
 
 from leasekit import add, cancel, hold, result, status, work
+from leasekit.backends.postgres.connection import ConnectionManager
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
-from leasekit.jobs.store import JobStore
-from leasekit.lease import grants
-from leasekit.lease.client import LeaseClient
+from leasekit.holds.lease_client import LeaseClient
 from leasekit.postgres import FencedSink
-from leasekit.postgres.connection import ConnectionManager
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.leases import grants
 from leases import OutcomeUnknown
 from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import GONE, TERMINATE, commit_reply_proxy, server
@@ -193,7 +193,7 @@ class RestartTest(PostgresMixin, HoldTestCase):
         with (
             # On a loaded machine, a restart can take longer than the default timeout.
             mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
-            mock.patch("leasekit.lease.client.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
+            mock.patch("leasekit.holds.lease_client.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
             ThreadPoolExecutor(1) as holder,
             ThreadPoolExecutor(4) as pool,
         ):

@@ -11,11 +11,11 @@ import psycopg
 
 from leasekit import add, coroutines, hold, result, work
 from leasekit.backends.base import clock
+from leasekit.backends.postgres.connection import ConnectionManager
 from leasekit.backends.urls import locate
-from leasekit.lease import grants
-from leasekit.postgres.connection import ConnectionManager
+from leasekit.records.leases import grants
+from tests.holds import test_renewal
 from tests.integration.support.backend import CONNECTIONS, PostgresMixin
-from tests.lease import test_renewal
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
 TTL_SECONDS = 6  # a renewal can be four seconds late
@@ -177,6 +177,9 @@ class SlowClientTest(RenewalTest):
 
     def test_worker_gets_more_time_for_its_transactions(self):
         add("job")
-        with self.delayed_commits(), mock.patch("leasekit.worker.loop.MAX_OUTAGE_SECONDS", 10):
+        with (
+            self.delayed_commits(),
+            mock.patch("leasekit.queue.worker.loop.MAX_OUTAGE_SECONDS", 10),
+        ):
             self.assertEqual(work(lambda held: "finished", attempts=1), [])
         self.assertEqual(result("job"), "finished")

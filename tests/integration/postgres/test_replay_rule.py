@@ -3,7 +3,7 @@
 python3 -m unittest tests.integration.postgres.test_replay_rule
 """
 
-from tests.effects import test_replay_rule, test_replay_workers
+from tests.holds.effects import test_replay_rule, test_replay_workers
 from tests.integration.support.backend import PostgresQueueTestCase, PostgresSchemaTestCase
 
 

@@ -19,11 +19,11 @@ from leasekit.backends.base import clock
 from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
-from leasekit.jobs import transitions
-from leasekit.jobs.claims import ClaimRequest
-from leasekit.jobs.store import JobStore
-from leasekit.lease import grants
 from leasekit.postgres import FencedSink, LeaseTable
+from leasekit.records.jobs import transitions
+from leasekit.records.jobs.claims import ClaimRequest
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.leases import grants
 from leases import Lease, OutcomeUnknown
 from tests.integration.support.failover import FROM_WAITING, ReplicationTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block

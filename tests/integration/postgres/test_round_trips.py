@@ -27,17 +27,17 @@ from leasekit import (
     work,
 )
 from leasekit.backends.postgres.bulk import EXCLUDE_CHANGES
+from leasekit.backends.postgres.driver import Connection
 from leasekit.backends.postgres.session import PostgresSession
 from leasekit.backends.urls import locate
-from leasekit.effects import store
-from leasekit.effects.transitions import Call, Caller
-from leasekit.events.model import NewEvent
-from leasekit.events.recorder import PRUNING_INTERVAL, record_separately
-from leasekit.jobs.outcomes import JobResult
-from leasekit.postgres.driver import Connection
+from leasekit.records.events.model import NewEvent
+from leasekit.records.events.recorder import PRUNING_INTERVAL, record_separately
+from leasekit.records.jobs.outcomes import JobResult
+from leasekit.records.steps import store
+from leasekit.records.steps.model import Call, Caller
 from leasekit.sql import protocol
 from leasekit.sql.adapters.for_psycopg import PsycopgAdapter
-from tests.effects.support import EffectTestCase
+from tests.holds.effects.support import EffectTestCase
 from tests.integration.support.backend import (
     COUNT_LOCK_WAITERS,
     TERMINATE_CLIENTS,
@@ -327,8 +327,8 @@ class IdleWorkerTest(RoundTripTestCase):
 
         with (
             mock.patch.object(self.clock, "sleep", sleep),
-            mock.patch("leasekit.worker.polling.time", monotonic=lambda: now),
-            mock.patch("leasekit.worker.data_loss.CHECK_SECONDS", 600),
+            mock.patch("leasekit.queue.worker.polling.time", monotonic=lambda: now),
+            mock.patch("leasekit.queue.worker.data_loss.CHECK_SECONDS", 600),
             mock.patch.object(Connection, "wait", wait),
             self.assertRaises(InterruptedError),
         ):

@@ -10,7 +10,7 @@ from unittest import mock
 import psycopg
 
 from leasekit import ServerError, add, forget, history, hold, result, retry, status, work
-from leasekit.backends import row_security
+from leasekit.backends.postgres import row_security
 from leasekit.backends.urls import locate
 from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import server

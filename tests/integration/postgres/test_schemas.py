@@ -13,10 +13,10 @@ from urllib.parse import quote
 import psycopg
 
 from leasekit import Taken, add, connect, forget, history, hold, result, status, work
+from leasekit.backends.postgres.base import LOCK_FOR_CREATE
+from leasekit.backends.postgres.tables import CREATE_LEASE
 from leasekit.backends.retry import is_transient
 from leasekit.errors import ServerError
-from leasekit.postgres.base import LOCK_FOR_CREATE
-from leasekit.postgres.tables import CREATE_LEASE
 from leasekit.sql import create_tables, fence, record_once
 from tests.integration.support.postgres import server
 from tests.support.commands import CommandTest

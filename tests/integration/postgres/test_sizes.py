@@ -12,9 +12,9 @@ import psycopg
 
 from leasekit import JobConflict, add, forget, history, hold, result, status, work
 from leasekit.backends.postgres import bulk
+from leasekit.backends.postgres.driver import connect
+from leasekit.backends.postgres.timeouts import CONNECT_TIMEOUT_SECONDS
 from leasekit.errors import ServerError
-from leasekit.postgres.connection import CONNECT_TIMEOUT_SECONDS
-from leasekit.postgres.driver import connect
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
@@ -67,7 +67,7 @@ class SlowLinkTest(PostgresMixin, HoldTestCase):
         with (
             slow_link(bytes_per_second=bytes_per_second),
             mock.patch("leasekit.backends.postgres.errors.to_server_error", AssertionError),
-            mock.patch("leasekit.worker.loop.MAX_OUTAGE_SECONDS", 0),
+            mock.patch("leasekit.queue.worker.loop.MAX_OUTAGE_SECONDS", 0),
         ):
             self.assertEqual(work(lambda held: held.payload, concurrency=16, attempts=1), [])
             self.assertEqual(result(names[0]), payload)
@@ -86,7 +86,7 @@ class ConnectTimeoutTest(PostgresMixin, HoldTestCase):
         add("job")
         with (
             slow_link(connect_seconds=3),
-            mock.patch("leasekit.worker.loop.MAX_OUTAGE_SECONDS", 0),
+            mock.patch("leasekit.queue.worker.loop.MAX_OUTAGE_SECONDS", 0),
         ):
             self.assertEqual(work(lambda held: None), [])
         self.assertEqual(status().counts["done"], 1)

@@ -11,9 +11,9 @@ import psycopg
 
 from leasekit import add, cancel, retry, status
 from leasekit.backends.postgres.session import PostgresTransaction
-from leasekit.jobs import sql, transitions
-from leasekit.jobs.claims import ClaimRequest
-from leasekit.jobs.store import JobStore
+from leasekit.records.jobs import sql, transitions
+from leasekit.records.jobs.claims import ClaimRequest
+from leasekit.records.jobs.store import JobStore
 from tests.integration.support.backend import COUNT_LOCK_WAITERS, PostgresQueueTestCase
 
 HOUR_MS = 3_600_000

@@ -7,7 +7,7 @@ import psycopg
 
 from leasekit import hold
 from tests.integration.support.backend import PostgresQueueTestCase
-from tests.lease import test_statements
+from tests.records import test_statements
 
 
 class OracleTest(test_statements.OracleTest, PostgresQueueTestCase):

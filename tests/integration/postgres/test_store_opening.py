@@ -14,9 +14,10 @@ from unittest import mock
 
 import psycopg
 
-from leasekit.postgres import FencedSink, LeaseTable, fresh, tables
-from leasekit.postgres.base import LOCK_FOR_CREATE
-from leasekit.postgres.connection import ConnectionManager
+from leasekit.backends.postgres import tables
+from leasekit.backends.postgres.base import LOCK_FOR_CREATE
+from leasekit.backends.postgres.connection import ConnectionManager
+from leasekit.postgres import FencedSink, LeaseTable, fresh
 from leases import Lease, LeaseRow, LeasesError, SinkRow, reconcile, take_over
 from tests.integration import GUIDES
 from tests.integration.support.postgres import (

@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from leasekit.postgres import FencedSink, LeaseTable, tables
+from leasekit.backends.postgres import tables
+from leasekit.postgres import FencedSink, LeaseTable
 from leases import Lease, LeaseLost, LeaseRow, OutcomeUnknown, SinkRow
 from tests.integration.support.postgres import (
     BLOCKED,

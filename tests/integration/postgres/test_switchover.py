@@ -16,17 +16,17 @@ import leasekit
 from leasekit import JobUnfinished, Taken, add, hold, result
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
-from leasekit.jobs.new_jobs import JobOptions
-from leasekit.jobs.store import JobStore
-from leasekit.lease import grants
 from leasekit.postgres import FencedSink, LeaseTable
+from leasekit.records.jobs.new_jobs import JobOptions
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.leases import grants
 from tests.integration.support.failover import ClusterTestCase
 from tests.support.holds import ROOT, run_empty_block
 from tools import servers
 
 WORKER = """
-import sys, leasekit.worker.data_loss
-leasekit.worker.data_loss.CHECK_SECONDS = 600  # the poll itself must notice
+import sys, leasekit.queue.worker.data_loss
+leasekit.queue.worker.data_loss.CHECK_SECONDS = 600  # the poll itself must notice
 leasekit.work(str, forever=True, queue=sys.argv[1], db=sys.argv[2])
 """
 

@@ -19,11 +19,11 @@ from sqlalchemy import create_engine
 
 import leasekit
 from leasekit import coroutines
+from leasekit.backends.postgres.driver import Refused, Unanswered, parse
+from leasekit.backends.postgres.urls import to_libpq
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres import LeaseTable
-from leasekit.postgres.driver import Refused, Unanswered, parse
-from leasekit.postgres.urls import to_libpq
 from leases import LeasesError
 from tests.support.commands import ROOT, CommandTest
 from tools import servers

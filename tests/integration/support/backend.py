@@ -14,8 +14,8 @@ from unittest import mock
 import psycopg
 
 from leasekit.backends.postgres import dialect
+from leasekit.backends.postgres.settings import apply_settings
 from leasekit.postgres import fresh
-from leasekit.postgres.settings import apply_settings
 from tests.integration.support.postgres import server
 from tests.records.support import SchemaTestCase
 from tests.support.commands import ROOT

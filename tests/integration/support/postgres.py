@@ -18,8 +18,8 @@ from unittest import mock
 
 import psycopg
 
+from leasekit.backends.postgres.connection import COMMIT
 from leasekit.postgres import FencedSink, LeaseTable, fresh
-from leasekit.postgres.connection import COMMIT
 from leases import LeaseRow, SinkRow
 from tests.support.lifetime import keep_until_exit
 from tools import servers

@@ -82,7 +82,7 @@ def main(database: Database, reports: Reports, worker: int, seed: int) -> None:
 
     logging.disable()  # takeovers are expected, and the handler reports its own errors
     # With the real backoff, a job that is interrupted four times would wait for a minute.
-    with mock.patch("leasekit.jobs.transitions.backoff_ms", return_value=1):
+    with mock.patch("leasekit.records.jobs.transitions.backoff_ms", return_value=1):
         work(
             handler,
             concurrency=1 + worker % 2,

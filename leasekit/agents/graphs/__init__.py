@@ -1,0 +1,1 @@
+"""LangGraph's fenced saver and its turns."""

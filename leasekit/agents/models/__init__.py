@@ -1,0 +1,1 @@
+"""Record and replay the requests to a model."""

@@ -1,0 +1,1 @@
+"""The low-level store on etcd."""

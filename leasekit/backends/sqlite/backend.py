@@ -1,0 +1,459 @@
+"""The SQLite backend. Each session uses one connection for the leases, the sink and the queue."""
+
+from __future__ import annotations
+
+import errno
+import math
+import os
+import re
+import sqlite3
+import stat
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from functools import cache
+from itertools import zip_longest
+from typing import Final, TypeVar
+
+from leasekit.backends.base import (
+    BUSY_TIMEOUT_SECONDS,
+    BulkChange,
+    Dialect,
+    Parameters,
+    Query,
+    Row,
+    RowUpdate,
+    ServerLocation,
+    Snapshot,
+    Values,
+    clock,
+)
+from leasekit.backends.retry import call_in_new_session
+from leasekit.backends.spool import RowSpool
+from leasekit.backends.sqlite.idle_checkpoint import IdleCheckpoint
+from leasekit.errors import TransactionConflict
+from leases import (
+    MOUNTED_ALONE,
+    FencedSink,
+    LeaseTable,
+    describe_shared_mount,
+    identify_file,
+    is_mounted,
+    raise_if_interrupt,
+    scoped,
+)
+
+HEADER: Final = b"SQLite format 3\0"
+SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database
+ERASE_DELAYS_SECONDS: Final = 0, 0.002, 0.01, 0.03  # before each try to empty the WAL
+READ_ONLY_MESSAGE: Final = "attempt to write a readonly database"
+JOURNAL_HINT: Final = (
+    "; a writer has crashed: to roll back its transaction, run `leases status` with write access"
+)
+
+_Rows = TypeVar("_Rows")
+
+DIALECT: Final = Dialect(
+    parameter_format=":{}",  # {now} is a parameter too
+    serial="INTEGER",
+    integer="INTEGER",
+    text="TEXT",
+    ascii_length="length",
+    tables="sqlite_master",
+    can_write="TRUE",
+    can_create="TRUE",
+    # A write transaction locks the whole database.
+    for_update="",
+    skip_locked="",
+    lock_schema="SELECT 1",
+    schema="",
+    frequent="",
+    # Each statement runs once per name.
+    each_name=":name",
+    each_value=":value",
+    from_names="",
+    in_names="= :name",
+)
+
+
+@cache
+def render_sql(template: str) -> str:
+    """Translate a SQL template for SQLite."""
+    return template.format_map(DIALECT)
+
+
+@cache
+def _with_positions(template: str) -> tuple[str, list[str]]:
+    """Return the SQL with a `?` for each parameter, and the names of those."""
+    parts = re.split(r":(\w+)", render_sql(template))
+    return "?".join(parts[::2]), parts[1::2]
+
+
+class SQLiteBackend:
+    """Implements `Backend` for a database file."""
+
+    is_server = False
+    is_pooled = False
+    local_host = ""
+    location: ServerLocation | None = None
+    call = call_in_new_session
+
+    def __init__(self, address: str) -> None:
+        self.address = address
+        self._was_found = False
+        self._was_opened = False  # for writing
+
+    def full_address(self) -> str:
+        """Return the absolute path."""
+        return self.address
+
+    def exists(self) -> bool:
+        """Return whether the file exists."""
+        with self._reporting_outage(self._was_found):
+            is_file = stat.S_ISREG(_mode_of(self.address))
+        if is_file and is_mounted(os.path.realpath(self.address)):
+            raise sqlite3.OperationalError(f"{MOUNTED_ALONE} (database: {self.address})")
+        self._was_found |= is_file
+        return is_file
+
+    def session(
+        self, timeout_seconds: float, max_connect_seconds: float = math.inf
+    ) -> SQLiteSession:
+        """Open a session, and create the file if it is missing."""
+        with self._reporting_outage(self._was_opened):
+            _check_writable(self.address)
+            session = SQLiteSession(self, timeout_seconds)
+        self._was_found = self._was_opened = True
+        return session
+
+    @contextmanager
+    def _reporting_outage(self, has_worked: bool) -> Iterator[None]:
+        """Report an error of the file system as an outage, if the same access has worked before.
+
+        The first time, it is more likely a mistake in the configuration, and should not be retried.
+        """
+        try:
+            yield
+        except OSError as error:
+            raise_if_interrupt(error)
+            if not has_worked or error.errno in (errno.ENOENT, errno.ENOTDIR):
+                raise
+            message = f"disk I/O error: {error.strerror} (database: {self.address})"
+            raise sqlite3.OperationalError(message) from error
+        except sqlite3.OperationalError:
+            if has_worked:  # SQLite does not say why it was unable to open a file
+                identify_file(self.address)
+            raise
+
+    def read(self, *queries: Query) -> Snapshot:
+        """Run queries on one snapshot, without creating a table or a file."""
+        with self._reporting_outage(self._was_found):
+            snapshot = Snapshot(*self._query(queries, sqlite3.Cursor.fetchall))
+        self._was_found = True
+        return snapshot
+
+    def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
+        """Like `read`, for queries that can have any number of rows."""
+        return self._query(queries, lambda cursor: RowSpool(cursor.fetchmany))
+
+    def _query(
+        self, queries: Sequence[Query], collect: Callable[[sqlite3.Cursor], _Rows]
+    ) -> tuple[int, list[_Rows]]:
+        """Return the time and the results, without changing any committed data.
+
+        Even a read-only connection creates -wal and -shm files, which fails in another user's
+        directory. An idle database is therefore read without locking, and the result is discarded
+        if the file changed in the meantime.
+        """
+
+        def read(uri_parameters: str) -> tuple[int, list[_Rows]]:
+            now = clock()
+            with connect_reader(self.address, uri_parameters) as connection:
+                connection.execute("BEGIN")
+                return now, [collect(_execute(connection, query, now)) for query in queries]
+
+        if version := idle_version(self.address):
+            with suppress(sqlite3.Error):  # a concurrent write can look like corruption
+                snapshot = read("mode=ro&immutable=1")
+                if idle_version(self.address) == version:
+                    return snapshot
+        try:
+            return read("mode=ro")
+        except sqlite3.OperationalError as error:
+            if READ_ONLY_MESSAGE not in str(error):
+                raise
+        # A writer has crashed in rollback-journal mode, and SQLite must first undo its changes.
+        return read("mode=rw")
+
+    def keep_connected(self) -> AbstractContextManager[object]:
+        """Do nothing: a connection that stays open would create -wal and -shm files."""
+        return nullcontext()
+
+
+class _SessionLeaseTable(LeaseTable):
+    """A lease table that also runs the session's SQL on its connection.
+
+    The library protects that connection's POSIX locks. A plain connection loses them as soon as
+    any thread closes a descriptor of the file, for example after copying it.
+    """
+
+    _check_same_thread = False  # for `close`; the other callers ask `is_usable`
+
+    def __init__(self, path: str, timeout_seconds: float) -> None:
+        super().__init__(path, timeout=timeout_seconds)
+        self._db.has_user_blocks = False
+        self.query = self._db.query
+        self.execute = self._db.execute
+        # Unlike the SQL of a `together` block, these statements may change leases and fences.
+        self.execute_in_block = self._db.execute_in_block
+        self.sync_earlier_commits = self._db.sync_earlier_commits
+        self.authorizer = self._db.authorizer
+        self.idle_checkpoint = IdleCheckpoint(self._db)
+
+    def empty_wal(self) -> None:
+        """Checkpoint, and restart the WAL with a commit that cuts off its old frames.
+
+        A TRUNCATE checkpoint would continue without the write lock, and meet the WAL-reset bug.
+        """
+        ((limit,),) = self.query("PRAGMA journal_size_limit")
+        try:
+            self.query("PRAGMA journal_size_limit = 0")
+            self._db._checkpoint(durable=True)
+            with self.together() as connection:
+                ((version,),) = connection.execute("PRAGMA user_version")
+                connection.execute(f"PRAGMA user_version = {version}")
+        finally:
+            self.query(f"PRAGMA journal_size_limit = {limit}")
+
+
+class SQLiteSession:
+    """Implements `Session`."""
+
+    def __init__(self, backend: SQLiteBackend, timeout_seconds: float) -> None:
+        self.backend = backend
+        self.busy_timeout_seconds = timeout_seconds
+        self.leases = _SessionLeaseTable(backend.address, timeout_seconds)
+        self._thread_id = threading.get_ident()
+        self._wal_path = f"{os.path.realpath(backend.address)}-wal"
+        try:
+            self.sink = FencedSink(self.leases)
+            self._file_id = identify_file(backend.address)
+            self._wal_id = identify_file(self._wal_path)
+        except BaseException:
+            self.leases.close()
+            raise
+
+    def read(self, *queries: Query) -> Snapshot:
+        """Run queries on one snapshot; if possible on this connection, which keeps its locks."""
+        if len(queries) != 1 or not self.is_usable():
+            return self.backend.read(*queries)
+        return self.read_one(*queries[0])
+
+    def read_replicated(self, query: Query) -> Snapshot:
+        """Run a query, and sync any commit of a killed writer that it may have read."""
+        snapshot = self.read(query)
+        self.leases.sync_earlier_commits()
+        return snapshot
+
+    def read_one(self, template: str, parameters: Parameters) -> Snapshot:
+        """Run a query on this connection. The caller has checked `is_usable`."""
+        now = clock()
+        return Snapshot(now, [self.leases.query(render_sql(template), **parameters, now=now)])
+
+    def poll(self, query: Query) -> list[Row]:
+        """Run a query. A worker that only polls must still keep the WAL from growing."""
+        rows = self.read(query).results[0]
+        self.leases.idle_checkpoint.run_if_due()
+        return rows
+
+    def try_write(self, template: str, parameters: Parameters) -> bool:
+        """Return False, because SQLite has no round trips to save."""
+        return False
+
+    @scoped
+    def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
+        """Take the database's write lock and run `queries`. Commit when the block ends."""
+        if self.leases.authorizer.in_block:  # whose failure would undo this transaction
+            cause = "database is locked by the call that a signal handler or finalizer interrupted"
+            raise sqlite3.OperationalError(f"{cause} (database: {self.backend.address})")
+        with self.leases.together() as connection:
+            yield SQLiteTransaction(self.leases, connection, queries)
+
+    def execute_for_names(self, change: BulkChange) -> list[int]:
+        """Run statements for many names in one transaction, which locks every table."""
+        if change.numbered_insert and len(change.names) == 1 and self._insert_one(change):
+            return [1]
+        with self.leases.together() as connection:
+            shared = {**change.parameters, "now": clock()}
+
+            def for_each_name() -> Iterator[Parameters]:
+                pairs = zip_longest(change.names, change.values)
+                return ({**shared, "name": name, "value": value} for name, value in pairs)
+
+            counts = [
+                self.leases.execute_in_block(render_sql(statement), for_each_name())
+                for statement in change.statements
+            ]
+            if change.check and counts[0] < len(change.names):
+                template, check_rows = change.check
+                check_rows(
+                    row
+                    for parameters in for_each_name()
+                    for row in connection.execute(render_sql(template), parameters).fetchall()
+                )
+            return counts
+
+    def _insert_one(self, change: BulkChange) -> bool:
+        """Add one job without a block, which costs more than the insert. Skip an existing one."""
+        template, parameters = change.to_single_query()
+        parameters["now"] = clock()
+        statement, keys = _with_positions(template)
+        return self.leases.execute(statement, *map(parameters.__getitem__, keys))
+
+    def erase_deleted_rows(self) -> None:
+        """Empty the WAL. A reader of an earlier snapshot prevents that, so wait briefly."""
+        for delay in ERASE_DELAYS_SECONDS if identify_file(self._wal_path) else ():
+            time.sleep(delay)
+            self.leases.empty_wal()
+            ((page_bytes,),) = self.leases.query("PRAGMA page_size")
+            if os.path.getsize(self._wal_path) < 2 * page_bytes:
+                return
+
+    def is_usable(self) -> bool:
+        """Return whether this thread owns the idle session, and the file was not replaced."""
+        with suppress(sqlite3.OperationalError):  # an outage, which the next write reports
+            if identify_file(self.backend.address) != self._file_id:
+                return False
+        return threading.get_ident() == self._thread_id and not self.leases.authorizer.in_block
+
+    def has_left_wal_behind(self) -> bool:
+        """Return whether the file was removed or replaced, but its WAL is still in place."""
+        is_same_wal = self._wal_id is not None and identify_file(self._wal_path) == self._wal_id
+        return is_same_wal and identify_file(self.backend.address) != self._file_id
+
+    def close(self) -> None:
+        """Close the connection."""
+        self.leases.idle_checkpoint.close()
+        self.leases.close()
+
+
+class SQLiteTransaction:
+    """Implements `Transaction`."""
+
+    has_standbys = False
+
+    def __init__(
+        self, table: _SessionLeaseTable, connection: sqlite3.Connection, queries: Iterable[Query]
+    ) -> None:
+        self._table = table
+        self._connection = connection
+        self.now = clock()
+        self.results = [self.select(query) for query in queries]
+
+    def select(self, query: Query, reply_bytes: int = 0) -> list[Row]:
+        """Run a query."""
+        return _execute(self._connection, query, self.now).fetchall()
+
+    def change_schema(self, statements: Iterable[str]) -> None:
+        """Run DDL."""
+        for statement in statements:
+            self._connection.execute(render_sql(statement))
+
+    def execute(self, statement: str, parameters: Parameters) -> None:
+        """Run a statement that may change any number of rows."""
+        self._table.execute_in_block(render_sql(statement), [{**parameters, "now": self.now}])
+
+    def update_rows(self, update: RowUpdate, rows: Sequence[Values]) -> None:
+        """Run a statement that must change one row for each tuple of values."""
+        if self._table.execute_in_block(update.one, rows) != len(rows):
+            raise TransactionConflict
+
+    def make_storable(self, text: str) -> str:
+        """Return `text`."""
+        return text
+
+
+@scoped
+def connect(path: str, uri_parameters: str = "mode=rw") -> Iterator[sqlite3.Connection]:
+    """Open a plain connection to an existing database, and add its path to error messages."""
+    from pathlib import Path  # slow to import
+
+    uri = f"{Path(path).as_uri()}?{uri_parameters}"
+    try:
+        with closing(
+            sqlite3.connect(uri, uri=True, timeout=BUSY_TIMEOUT_SECONDS, isolation_level=None)
+        ) as connection:
+            yield connection
+    except sqlite3.Error as error:
+        has_journal = os.path.exists(f"{os.path.realpath(path)}-journal")
+        hint = JOURNAL_HINT if has_journal and READ_ONLY_MESSAGE in str(error) else ""
+        error.args = (f"{error} (database: {path}){hint}",)
+        raise
+
+
+def connect_reader(path: str, uri_parameters: str) -> AbstractContextManager[sqlite3.Connection]:
+    """Like `connect`, for reading a lease database. On a shared mount, change none of its files.
+
+    Even a reader would otherwise rebuild the index of a WAL whose locks it cannot see, which
+    corrupts the database.
+    """
+    if describe_shared_mount(os.path.realpath(path)):
+        uri_parameters = "mode=ro&immutable=1" if idle_version(path) else "mode=ro&readonly_shm=1"
+    return connect(path, uri_parameters)
+
+
+def database_files(path: str) -> list[str]:
+    """Return the real paths of a database and of the files that SQLite may create next to it."""
+    real_path = os.path.realpath(path)
+    return [real_path + suffix for suffix in ("", *SIDECAR_SUFFIXES)]
+
+
+def is_database(path: str) -> bool:
+    """Return whether a file begins as a SQLite database does."""
+    with open(path, "rb") as file:
+        return file.read(len(HEADER)) == HEADER
+
+
+def idle_version(path: str) -> tuple[int, int, int] | None:
+    """Return a value that changes when the file does, or None if it has a WAL or a journal."""
+    path = os.path.realpath(path)  # the WAL is next to the target of a symbolic link
+    if identify_file(f"{path}-wal") or identify_file(f"{path}-journal"):
+        return None
+    status = os.stat(path)
+    return status.st_ino, status.st_mtime_ns, status.st_size
+
+
+def _execute(connection: sqlite3.Connection, query: Query, now: int) -> sqlite3.Cursor:
+    template, parameters = query
+    # A plain cursor skips the checks that only a user's block needs.
+    cursor = sqlite3.Connection.cursor(connection)
+    return cursor.execute(render_sql(template), {**parameters, "now": now})
+
+
+def _check_writable(path: str) -> None:
+    """Raise OSError unless this user can write the database and its WAL."""
+    if not stat.S_ISDIR(_mode_of(directory := os.path.dirname(path))):
+        raise FileNotFoundError(errno.ENOENT, "no such directory", directory)
+    if os.path.exists(path) and not _can_write(path):
+        # SQLite would try anyway, and leave a WAL that the database's owner cannot write.
+        message = "the database is not writable by this user, or its file system is read-only"
+        raise PermissionError(errno.EACCES, message, path)
+    real_path = os.path.realpath(path)
+    directory = os.path.dirname(real_path)
+    if not os.path.exists(f"{real_path}-shm") and not _can_write(directory):
+        message = "cannot create the WAL because the database directory is not writable"
+        raise PermissionError(errno.EACCES, message, directory)
+
+
+def _mode_of(path: str) -> int:
+    """Return a file's `st_mode`, or 0 if it is missing. Unlike `os.path`, raise any other error."""
+    try:
+        return os.stat(path).st_mode
+    except (FileNotFoundError, NotADirectoryError):
+        return 0
+
+
+def _can_write(path: str) -> bool:
+    effective = os.access in os.supports_effective_ids
+    return os.access(path, os.W_OK, effective_ids=effective)

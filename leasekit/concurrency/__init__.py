@@ -1,1 +1,0 @@
-"""Start threads, and run coroutines, on behalf of the other packages."""

@@ -1,1 +1,0 @@
-"""Edit and merge shared files without overwriting concurrent changes."""

@@ -1,0 +1,69 @@
+"""Wait for the calls that are in flight when the user's code ends."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from leasekit.holds.calls import POLL_SECONDS, Calls, Phase
+
+if TYPE_CHECKING:  # slow to import
+    from asyncio import AbstractEventLoop
+
+UNWIND_SECONDS: Final = 0.25  # for a cancelled call to end; less than it takes to count as stuck
+
+
+def wait(calls: Calls) -> None:
+    """Block until the calls have ended or are overdue."""
+    for _ in _polls(calls):
+        running = calls.list_running()
+        own = [call for call in running if call.thread_id == threading.get_ident()]
+        if any(_try_to_run(call.loop) for call in own):
+            continue
+        if len(own) == len(running):  # none can continue while this thread is blocked
+            return
+        time.sleep(POLL_SECONDS)
+
+
+async def wait_async(calls: Calls) -> None:
+    """Like `wait`, on an event loop. A cancellation takes effect only afterwards."""
+    import asyncio  # slow to import
+
+    cancellation = None
+    for _ in _polls(calls):
+        try:
+            await asyncio.sleep(POLL_SECONDS)
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation:
+        raise cancellation
+
+
+def _polls(calls: Calls) -> Iterator[None]:
+    """Yield whenever the caller should sleep. Cancel the overdue calls that allow it."""
+    started = time.monotonic()
+    while calls.list_running() and not calls.is_overdue(started):
+        yield
+    calls.advance(Phase.HALTED)
+    cancelled = []
+    for call in calls.list_running():
+        if (cancel := call.cancel) and call.loop and not call.loop.is_closed():
+            call.loop.call_soon_threadsafe(cancel)
+            cancelled.append(call)
+    deadline = time.monotonic() + UNWIND_SECONDS
+    while any(call in calls.active for call in cancelled) and time.monotonic() < deadline:
+        yield
+
+
+def _try_to_run(loop: AbstractEventLoop | None) -> bool:
+    """Briefly run a loop that stopped with tasks pending, as after a framework's `run_sync`."""
+    if loop is None or loop.is_closed():
+        return False
+    import asyncio  # slow to import
+
+    if asyncio._get_running_loop():
+        return False
+    loop.run_until_complete(asyncio.sleep(POLL_SECONDS))
+    return True

@@ -1,0 +1,302 @@
+"""The phase of one holder's work, and the effects, tools and checkpoints that it has in flight.
+
+    @held.tool(once_per=[], repeat=True)
+    def delegate():
+        with suppress(Retry):
+            pool.submit(refund).result()  # a tool, on a thread that lacks this context
+        return "sorry"
+
+A replay of "sorry" would skip the refund, so the calls around one that decides the work must record
+no result. The context shows which those are. Without it, `ActiveCall.decide` takes the repeatable
+calls that began earlier, except those whose thread has the name of the same pool.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from enum import IntEnum
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+
+from leasekit.errors import mark_final
+from leasekit.records.events.logger import warn_once
+from leasekit.records.jobs.outcomes import Verdict
+from leasekit.util.context import new_variable
+from leases import scoped
+
+if TYPE_CHECKING:  # slow to import
+    from asyncio import AbstractEventLoop
+
+POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
+MAX_WAIT_TTLS: Final = 10  # for a call that keeps starting nested ones
+ORIGIN_ATTRIBUTE: Final = "_leases_origin"  # of an exception
+CONTEXT_WARNING: Final = (
+    "%s has failed its attempt on a thread without its caller's context; if an enclosing call "
+    "catches that, the next attempt can skip it, so submit contextvars.copy_context().run"
+)
+WRITE_IN_STEP: Final = (
+    "%r has written rows in a transaction that it has not committed, and a replay would not repeat "
+    "them after a rollback; let it return its result, and store that outside the step"
+)
+
+
+class Phase(IntEnum):
+    """How far the work is from its end. It only advances, and can skip phases."""
+
+    RUNNING = 0
+    STOPPING = 1  # a tool has decided the work, or the worker will requeue the job
+    WAITING = 2  # the user's code has ended, and the work waits for its calls
+    HALTED = 3  # those calls are overdue, or a decision may have come from inside any of them
+    ENDED = 4  # the lease can last longer
+
+
+Action = Literal["call", "nested call", "fence"]
+
+# What the user's code may start. After `limit`, or once the lease is lost, it may start nothing.
+ADMITTED: Final[dict[Phase, set[Action]]] = {
+    Phase.RUNNING: {"call", "nested call", "fence"},
+    Phase.STOPPING: {"nested call", "fence"},
+    Phase.WAITING: {"nested call", "fence"},
+    Phase.HALTED: {"fence"},
+    Phase.ENDED: set(),
+}
+
+EndCheck = Callable[[], Exception | None]
+
+# The calls inside whose functions the current code runs, outermost first.
+enclosing_calls: Final[ContextVar[tuple[ActiveCall, ...]]] = new_variable("enclosing", ())
+# False on a thread that did not inherit its context, so that `enclosing_calls` says nothing.
+has_work_context: Final = new_variable("has_work_context", default=False)
+ticks: Final = itertools.count(1)  # orders events across threads
+
+
+class Origin(NamedTuple):
+    """Where an exception was raised. The exception keeps it, because it can cross threads."""
+
+    work_id: int
+    source: str | None  # as in `ActiveCall`; None for the lease and its database
+    tick: int  # 0 if no other call can enclose that one
+
+
+class ActiveCall:
+    """One effect, tool call or checkpoint, from its creation until it has ended.
+
+    Attributes:
+        source: The name of the tool, or of an effect's step. Empty for a checkpoint.
+        is_tool: Whether it is a call of a tool.
+        may_repeat: Whether it is safe to discard its result and to call it again.
+        parent: The same holder's call whose function has made this one.
+        has_children: Whether it is the parent of any call.
+        pool: The name of its thread or thread pool if that has hidden its parent, and otherwise "".
+        entered_tick: When its function or `check` was called. Infinity unless that is running.
+        failure: The first decision of a call that is nested in it.
+        commit_checks: Each can keep its result from being recorded, as for a lost commit.
+        has_result: Whether its function or `check` has returned a value that will be recorded.
+        site: Where an effect or a tool was called; see `leasekit.holds.effects.call_site`.
+        task_step: Its place in a LangGraph task; see `leasekit.agents.replay.task_positions`.
+        started_at: When it began to run, by `time.monotonic`.
+        thread_id: Where it runs. None until it does.
+        loop: The event loop on which it runs.
+        cancel: Cancels its task, if this library has created that.
+    """
+
+    is_tool = False
+
+    def __init__(self, calls: Calls, source: str = "", *, may_repeat: bool = False) -> None:
+        self.calls = calls
+        self.source = source
+        self.may_repeat = may_repeat
+        outer = (each for each in reversed(enclosing_calls.get()) if each.calls is calls)
+        self.parent: ActiveCall | None = next(outer, None)
+        self.has_children = False
+        if self.parent:
+            self.parent.has_children = True
+        self.pool: str = self.parent.pool if self.parent else _name_unknown_pool()
+        self.entered_tick: float = math.inf
+        self.failure: Exception | None = None
+        self.commit_checks: dict[object, EndCheck] = {}
+        self.has_result = False
+        self.site: Any = None
+        self.task_step: Any = None
+        self.started_at = math.inf
+        self.thread_id: int | None = None
+        self.loop: AbstractEventLoop | None = None
+        self.cancel: Callable[[], object] | None = None
+        self._created_tick = next(ticks)
+
+    def list_ancestors(self) -> list[ActiveCall]:
+        """Return the enclosing calls whose functions are still running, innermost first."""
+        if self.parent is None:
+            return []
+        others = self.parent.list_ancestors()
+        return [self.parent, *others] if self.parent.entered_tick < math.inf else others
+
+    def list_hidden_ancestors(self) -> list[ActiveCall]:
+        """Return the running calls that can enclose it, if its thread lacks the context."""
+        return [
+            each
+            for each in self.calls.active.copy()
+            if self.pool not in ("", each.pool) and each.entered_tick < self._created_tick
+        ]
+
+    @scoped
+    def running(self, *, is_async: bool) -> Iterator[None]:
+        """Make the work wait for a block. Ask the gate inside it, or the wait could miss it."""
+        if is_async:
+            import asyncio  # slow to import
+
+            self.loop = asyncio.get_running_loop()
+        self.started_at = time.monotonic()
+        self.thread_id = threading.get_ident()
+        self.calls.active[self] = None
+        if is_async and len(self.calls.active) > len(self.list_ancestors()) + 1:
+            self.calls.has_concurrent_calls = True
+        try:
+            yield
+        except BaseException as error:
+            self.calls.has_failed_call = True
+            if isinstance(error, Exception):
+                self.claim(error)
+            raise
+        finally:
+            self.end()
+
+    def end(self) -> None:
+        """Forget the call. A task that it has started can keep this object alive."""
+        self.calls.active.pop(self, None)
+        self.failure = self.cancel = self.task_step = None
+
+    def claim(self, error: Exception) -> bool:
+        """Return whether this call has raised `error`, and did not get it from another call.
+
+        One instance can be raised repeatedly: by other calls of the same tool, or in later work.
+        """
+        work_id, origin = id(self.calls), vars(error).get(ORIGIN_ATTRIBUTE)
+        if origin and origin.tick > self._created_tick:
+            return False
+        if origin and origin.work_id == work_id and origin.source != self.source:
+            return False
+        may_be_nested = self.pool or enclosing_calls.get()
+        vars(error)[ORIGIN_ATTRIBUTE] = Origin(
+            work_id, self.source, next(ticks) if may_be_nested else 0
+        )
+        return True
+
+    def decide(self, error: Exception) -> None:
+        """Decide the work, and keep the enclosing calls from continuing as if nothing happened."""
+        self.claim(error)
+        may_enclose = self.list_hidden_ancestors()
+        for call in *self.list_ancestors(), *(each for each in may_enclose if each.may_repeat):
+            call.failure = call.failure or error
+        if may_enclose:
+            warn_once(CONTEXT_WARNING, self.source)
+        self.calls.decide(error, Phase.HALTED if may_enclose else Phase.STOPPING)
+
+    def refuse_uncommitted_writes(self) -> None:
+        """Keep the result from being recorded, because it could outlive the function's rows."""
+        self.failure = self.failure or mark_final(RuntimeError(WRITE_IN_STEP % self.source))
+
+    def check_was_awaited(self) -> Exception | None:
+        """Return the error for work that ends without having waited for this call, if it must."""
+        return None
+
+
+def _name_unknown_pool() -> str:
+    name = "" if has_work_context.get() else threading.current_thread().name
+    return name.rstrip("0123456789").removesuffix("_") if "_" in name else name
+
+
+class Calls:
+    """Any thread can use it. All times are those of `time.monotonic`.
+
+    Attributes:
+        phase: The phase of the work.
+        active: The calls that have not ended, in the order of their creation.
+        decision: The exception with which a tool has decided the work, even if it is caught.
+        failure: The first of that decision, and the error with which the work waits for its calls.
+        requested_verdict: A handler's `GiveUp` or `Retry`, unless it had been told to stop.
+        unfinished: Why the work has not succeeded, even if the user's code has returned.
+        has_failed_call: Whether any call has raised an exception or was cancelled.
+        has_concurrent_calls: Whether an asynchronous call has ever run beside another.
+        has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
+            used an asynchronous client that records a model.
+        shared_tools: Its use of each tool of `leasekit.agents`, until it has ended.
+        started_at: When the work began.
+        limit_at: When `limit` passes.
+        in_hook_since: When a hook began to enter or exit, or infinity if no warning can be due.
+        committing_since: When a hook was told of the success. Until then, it is minus infinity.
+        stop_at: Returns when the worker's grace period ends, or infinity if none is running.
+    """
+
+    def __init__(self, ttl_seconds: float) -> None:
+        self.phase = Phase.RUNNING
+        self.active: dict[ActiveCall, None] = {}
+        self.decision: Exception | None = None
+        self.failure: Exception | None = None
+        self.requested_verdict: Verdict | None = None
+        self.unfinished: Exception | None = None
+        self.has_failed_call = self.has_concurrent_calls = self.has_async_tools = False
+        self.shared_tools: dict[object, Any] = {}
+        self.started_at = time.monotonic()
+        self.limit_at = self.in_hook_since = math.inf
+        self.committing_since = -math.inf
+        self.stop_at: Callable[[], float] = lambda: math.inf
+        self._ttl_seconds = ttl_seconds
+        self._lock = threading.Lock()
+
+    def advance(self, phase: Phase) -> None:
+        """Enter a phase, unless the work is past it."""
+        with self._lock:
+            self.phase = max(self.phase, phase)
+
+    def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
+        """Make `error` the outcome of the work, unless the work has already failed."""
+        with self._lock:
+            if self.failure is None:
+                self.decision = self.failure = error
+        self.advance(phase)
+
+    def close(self, phase: Phase) -> None:
+        """Enter a phase after the user's code, and look for the calls that it has left behind."""
+        self.advance(phase)
+        for call in self.active.copy():
+            if not call.list_ancestors():
+                self.unfinished = self.unfinished or call.check_was_awaited()
+
+    def mark(self, error: Exception) -> None:
+        """Record that this work's lease, or its database, has raised `error`."""
+        vars(error)[ORIGIN_ATTRIBUTE] = Origin(id(self), None, next(ticks))
+
+    def is_from_lease(self, error: BaseException) -> bool:
+        """Return whether this work's lease, or its database, has raised `error`."""
+        origin = vars(error).get(ORIGIN_ATTRIBUTE)
+        return origin is not None and origin.work_id == id(self) and origin.source is None
+
+    def list_running(self) -> list[ActiveCall]:
+        """Return the calls in flight."""
+        return [call for call in self.active.copy() if call.thread_id is not None]
+
+    def is_overdue(self, waiting_since: float) -> bool:
+        """Return whether `limit` or the grace period has passed or, without those, one `ttl`.
+
+        A nested call that cannot be repeated gets a `ttl` from its own start.
+        """
+        now, deadline = time.monotonic(), min(self.limit_at, self.stop_at())
+        if deadline < math.inf:
+            return now >= deadline
+        if now < waiting_since + self._ttl_seconds:
+            return False
+        return now >= waiting_since + MAX_WAIT_TTLS * self._ttl_seconds or not any(
+            call.parent and not call.may_repeat and now < call.started_at + self._ttl_seconds
+            for call in self.list_running()
+        )
+
+    def note_failure(self, error: BaseException | None) -> None:
+        """Keep anything that happens during the wait from replacing the work's own error."""
+        with self._lock:
+            if isinstance(failure := self.unfinished if error is None else error, Exception):
+                self.failure = self.failure or failure

@@ -1,0 +1,219 @@
+"""Keep work from being done without a call that has no outcome, and that a retry can skip.
+
+    async def delegate(key):
+        asyncio.create_task(send_email("ada"))  # a tool, which nothing awaits
+        return "delegated"
+
+    await held.effect("delegate", delegate)
+
+Suppose that the attempt ends before the email is sent. The next one replays "delegate" without
+running its function, so the job would be done without the email. A LangGraph task that a saver has
+recorded is skipped in the same way. The email's step is therefore stored as *owed*: it has an open
+intent until some attempt makes the call. Such a call is owed if it:
+
+- Was never awaited, or could not start.
+- Has failed the attempt, or has raised the exception with which the handler ends.
+- Was still running at a shutdown or at `limit`, or is an asynchronous tool that outlasted the wait.
+- Was running when its caller was recorded, or started later, and has no result at a crash, a
+  takeover or `cancel`.
+
+An attempt that crashes stores nothing more. A running call is therefore owed *provisionally*,
+before its caller is recorded, and the attempt waives that once it can do without the call.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from leasekit.backends.base import Session
+from leasekit.errors import GiveUp
+from leasekit.holds.calls import ORIGIN_ATTRIBUTE, Phase, enclosing_calls
+from leasekit.holds.effects import protocol
+from leasekit.holds.gate import WriteGate
+from leasekit.records.events.exceptions import walk_exceptions
+from leasekit.records.jobs.operations import read_scope
+from leasekit.records.steps import store
+from leasekit.records.steps.model import Call, Caller
+
+FindStep = Callable[[], str | None]  # returns None if the call is no longer needed
+
+
+def caller_of(gate: WriteGate) -> Caller:
+    """Return the attempt or the hold that uses `gate`."""
+    lease = gate.client.lease
+    return Caller(lease.resource, lease.owner, gate.client.initial_epoch, gate.kind == "job")
+
+
+class CallSite:
+    """The calls and the LangGraph task that enclose the code which creates it.
+
+    `is_task_recorded` tells whether a retry skips that task. It is None unless one has a saver.
+
+    Attributes:
+        has_decided: Whether the call has decided the work.
+    """
+
+    def __init__(self, gate: WriteGate, is_task_recorded: Callable[[], bool] | None) -> None:
+        self._gate = gate
+        self._outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
+        self._is_task_recorded = is_task_recorded
+        self._was_recorded = False
+        self.has_decided = False
+        self._call: Call | None = None
+        self._find_step: FindStep | None = None
+        self._is_provisional = False
+
+    def is_recorded(self) -> bool:
+        """Return whether a retry can skip this site, unless an enclosing call stands for it.
+
+        One that can be skipped too, and has no result, is either owed itself or not needed.
+        """
+        if not self._can_be_skipped():
+            return False
+        if self.has_decided or not self._outer or self._outer[-1].has_result:
+            return True
+        return not self._outer[-1].site._can_be_skipped()
+
+    def _can_be_skipped(self) -> bool:
+        if not self._was_recorded:  # `discard_result` can hide that later
+            is_saved = self._is_task_recorded is not None and self._is_task_recorded()
+            self._was_recorded = is_saved or any(each.has_result for each in self._outer)
+        return self._was_recorded
+
+    def require(self, find_step: FindStep) -> None:
+        """Until `release`, let a step be owed if the work ends with this site recorded.
+
+        The backlog is stored before any ending, also that of a handler which is stuck.
+        """
+        if self._outer or self._is_task_recorded:
+            self._find_step = find_step
+            self._gate.backlog[self._store_owed_step] = self._gate.client.lease.resource
+
+    def require_decider(self, step: str) -> None:
+        """A call that has decided the work is needed, even if its callers were cancelled."""
+        self.has_decided = True
+        self.require(lambda: step)
+
+    def require_if_work_fails_with(self, error: Exception, step: str) -> None:
+        """Work that fails with a call's exception needs that call."""
+        origin = vars(error).get(ORIGIN_ATTRIBUTE)  # the exception would keep the call's arguments
+
+        def watch(failure: BaseException) -> None:
+            if any(vars(each).get(ORIGIN_ATTRIBUTE) is origin for each in walk_exceptions(failure)):
+                self.require(lambda: step)
+
+        if origin and (self._outer or self._is_task_recorded):
+            self._gate.failure_watchers.append(watch)
+
+    def track(self, call: Call) -> Call:
+        """Remember a call that is about to begin. Return it, marked if it is already owed."""
+        self._call = call
+        if self.lacks_provisional_step():
+            self._gate.backlog[self._waive] = call.caller.name
+            self._is_provisional = True
+        return call._replace(is_owed=self._is_provisional)
+
+    def release(self) -> None:
+        """Note that the call has an outcome, or that its caller has gone on without one."""
+        self._gate.backlog.pop(self._store_owed_step, None)
+        self._find_step = None
+
+    def release_cancelled_call(self) -> None:
+        """Also waive its step now, or a crash at any later time would stop the work."""
+        self.release()
+        if self._call and self._was_recorded:
+            self._gate.session.submit(self.update_provisional_step)  # the backlog repeats it
+
+    def release_finished_call(self) -> None:
+        """Note that the call has a result, so that it leaves nothing to waive."""
+        self._call = None
+        self.release()
+        self._gate.backlog.pop(self._waive, None)
+
+    def lacks_provisional_step(self) -> bool:
+        """Return whether a crash would let the next attempt skip the call unnoticed."""
+        return not self._is_provisional and self._is_owed_after_crash()
+
+    def _is_owed_after_crash(self) -> bool:
+        """Return whether the work needs the call's intent, but a retry can skip the call."""
+        return self._call is not None and self.is_recorded() and self._find_step is not None
+
+    def update_provisional_step(self, session: Session) -> None:
+        """Owe or waive the step, unless it is already as a crash should leave it."""
+        call = self._call
+        if call is None or self._is_owed_after_crash() == self._is_provisional:
+            return
+        if self._is_provisional:
+            store.waive(session, call)
+            self._is_provisional = False
+        else:
+            self._gate.backlog[self._waive] = call.caller.name
+            self._is_provisional = store.owe_provisionally(session, call)
+
+    def watch_start(
+        self, coroutine: Coroutine[Any, Any, Any], subject: str, find_step: FindStep
+    ) -> Callable[[], None]:
+        """Fail the work if it ends before the coroutine starts. Return what removes that check."""
+
+        def find_unstarted_step() -> str | None:
+            is_unstarted = inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
+            return find_step() if is_unstarted else None
+
+        def check() -> Exception | None:
+            if find_unstarted_step() is None:
+                return None
+            error = unawaited_error(subject)
+            # An unfenced saver does not show whether it has recorded a task around a subgraph.
+            if self._is_task_recorded:
+                return GiveUp(f"{error}; the node around it has finished, so a retry would skip it")
+            return error
+
+        def check_late_result() -> Exception | None:
+            """Once the work has ended, it is too late to store the step as owed."""
+            has_ended = self._gate.client.cancellation.reason or calls.phase is Phase.ENDED
+            return unawaited_error(subject) if has_ended and find_unstarted_step() else None
+
+        def stop() -> None:
+            for checks in self._gate.end_checks, *(each.commit_checks for each in self._outer):
+                checks.pop(self, None)
+            self.release()
+
+        calls = self._gate.calls
+        self._gate.end_checks[self] = check
+        for each in self._outer:
+            each.commit_checks[self] = check_late_result
+        self.require(find_unstarted_step)
+        return stop
+
+    def _store_owed_step(self, session: Session) -> None:
+        if (find_step := self._find_step) and self.is_recorded() and (step := find_step()):
+            store.owe(session, self._call or self._new_call(session, step))
+        self.release()
+
+    def _new_call(self, session: Session, step: str) -> Call:
+        caller = caller_of(self._gate)
+        return protocol.new_call(caller, read_scope(session, caller.name), step, repeat=False)
+
+    def _waive(self, session: Session) -> None:
+        self._store_owed_step(session)  # first, or a crash in between would lose the step
+        if call := self._call:
+            store.waive(session, call)
+
+
+def list_skippable_sites(gate: WriteGate) -> list[CallSite]:
+    """Return the sites to update before a result or a checkpoint lets a retry skip their calls."""
+    sites = (each.site for each in gate.calls.list_running())
+    return [site for site in sites if site and site.lacks_provisional_step()]
+
+
+def owe_provisionally(session: Session, sites: list[CallSite]) -> None:
+    """Store the steps of the sites that `list_skippable_sites` has returned."""
+    for site in sites:
+        site.update_provisional_step(session)
+
+
+def unawaited_error(subject: str) -> TypeError:
+    """Return the error for a tool or a step whose coroutine has not started."""
+    return TypeError(f"{subject} was never awaited, so its function was not called")

@@ -1,0 +1,212 @@
+"""The order of an effect's transactions and its call, for Python functions and for commands.
+
+The functions are coroutines so that one implementation serves all callers. With a synchronous
+driver they never suspend; see `run_synchronously`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, suppress
+from functools import partial
+from typing import Protocol, TypeVar
+
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
+from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, RetryPolicy, is_transient
+from leasekit.errors import EffectResultUnavailable, EffectUnknown, ToolConflict
+from leasekit.holds.backlog import Backlog
+from leasekit.records.events.recorder import report_rejection
+from leasekit.records.jobs import schema
+from leasekit.records.jobs.operations import OperationScope
+from leasekit.records.jobs.outcomes import JobResult
+from leasekit.records.steps import store
+from leasekit.records.steps.model import Call, Caller, Effect
+from leasekit.records.steps.stored_format import Act, Refusal
+from leases import LeaseLost, suppress_errors
+
+_Result = TypeVar("_Result")
+Function = Callable[[str], Awaitable[JobResult]]  # takes the key
+Check = Callable[[Effect], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
+
+
+class Withdrawn(Exception):
+    """A `Function` did nothing. Its driver raises `error` once the intent is cleared."""
+
+    def __init__(
+        self, error: BaseException, refusal: Refusal | None = None, act: Act | None = None
+    ) -> None:
+        self.error, self.refusal, self.act = error, refusal, act
+
+
+class CannotCall(Exception):
+    """The step needs a call of a function that cannot take the key. No intent was stored."""
+
+
+class RefusedBefore(Exception):
+    """An equal call has failed before, and other arguments or a model's reply have followed."""
+
+    def __init__(self, refusal: Refusal, *, had_no_effect: bool = True) -> None:
+        self.refusal, self.had_no_effect = refusal, had_no_effect
+
+
+class Driver(Protocol):
+    """Reaches the lease database for one caller."""
+
+    name: str  # of the job or hold
+    backlog: Backlog
+    has_unplaced_acts: bool  # for the `Binding` of the function that it has run
+
+    async def run(self, operation: Callable[[Session], _Result]) -> _Result:
+        """Call `operation` with a session. Operations end in the order in which they start."""
+
+    async def sleep(self, seconds: float) -> None:
+        """Wait before a retry."""
+
+    def waiting(self) -> AbstractContextManager[object]:
+        """Let the worker know that a block's time is spent on the database, and not on the job."""
+
+    def is_stopping(self) -> bool:
+        """Return whether to stop waiting for an unavailable database."""
+
+
+def new_call(caller: Caller, scope: OperationScope, step: str, *, repeat: bool) -> Call:
+    """Return the argument of `perform`."""
+    return Call(caller, step, scope.operation_id(step), schema.random_id(), repeat)
+
+
+def reused_step_error(step: str) -> ValueError:
+    """Return the error for a step that is running or has returned in this attempt."""
+    return ValueError(
+        f"step {step!r} was already used in this attempt; give each call its own step"
+    )
+
+
+async def perform(
+    driver: Driver, call: Call, function: Function, check: Check | None, *, can_call: bool = True
+) -> Effect:
+    """Return the step's row once it is done.
+
+    Call `function` only after committing this call's own intent. Without `can_call`, raise
+    CannotCall instead of committing one.
+    """
+    effect = None
+    # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
+    if check or call.caller.epoch > 1 or not can_call:
+        effect = await run_fenced(driver, call, store.find)
+    if effect and effect.has_open_call() and check and (confirmed := await check(effect)):
+        effect = await _record(driver, call, effect, confirmed)
+    if effect and effect.state == "done" and not effect.has_conflict(call):  # `begin` notes one
+        return _check_arguments(call, effect)
+    is_unknown = effect is not None and effect.has_open_call() and not call.may_repeat
+    if not (can_call or is_unknown):  # `begin` reports an unknown outcome
+        raise CannotCall
+
+    withdraw = partial(store.withdraw, call=call)
+    effect = await run_fenced(driver, call, store.begin, settle=withdraw)
+    if effect.state == "done":
+        return _check_arguments(call, effect)
+    if not effect.is_open_intent_of(call):
+        _check_arguments(call, effect)
+        name = call.caller.name
+        raise EffectUnknown(name, call.step, effect.key, effect.attempt, effect.result_error)
+
+    try:
+        result = await function(effect.key)
+    except Withdrawn as withdrawn:
+        call = call._replace(
+            act=withdrawn.act or call.act, has_unplaced_acts=driver.has_unplaced_acts
+        )
+        withdraw = partial(store.withdraw, call=call, refusal=withdrawn.refusal)
+        await run_with_retries(driver, withdraw, settle=withdraw)
+        raise
+    if driver.has_unplaced_acts:
+        call = call._replace(has_unplaced_acts=True)
+    return _check_arguments(call, await _record(driver, call, effect, result))
+
+
+async def note_failure(driver: Driver, call: Call, error: str) -> None:
+    """Try to store how a call failed, which tells an operator how to resolve it."""
+    with suppress_errors(*DATABASE_ERRORS, OSError):  # which must not replace the call's own error
+        await driver.run(partial(store.set_call_error, call=call, error=error))
+
+
+async def run_fenced(
+    driver: Driver,
+    call: Call,
+    operation: Callable[..., _Result],  # takes a session and `call`
+    *,
+    settle: Callable[[Session], object] | None = None,
+) -> _Result:
+    """Run an operation that rejects a stale caller, and report the rejection."""
+    try:
+        return await run_with_retries(driver, partial(operation, call=call), settle=settle)
+    except LeaseLost as error:
+        event = call.caller.new_event("effect_rejected", describe_refusal(call.step, error))
+        await report_rejection(event, driver.run)
+        raise
+
+
+def describe_refusal(step: str, error: LeaseLost) -> str:
+    """Return the detail of the event for a step that a stale caller could not start."""
+    return f"step {step!r} was not called: {error}"
+
+
+async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Effect:
+    """Record a result, and return the row with the one that stands."""
+    record = partial(store.record, call=call, intent=intent, result=result)
+    return await run_with_retries(driver, record, settle=record)
+
+
+def _check_arguments(call: Call, effect: Effect) -> Effect:
+    """Raise an exception if other arguments than those of a tool's call have bound the step."""
+    if refusal := effect.find_refusal(call):
+        raise RefusedBefore(refusal)
+    if effect.has_conflict(call):
+        name, is_done = call.caller.name, effect.state == "done"
+        differences = effect.list_differences(call)
+        raise ToolConflict(name, call.step, effect.key, effect.attempt, differences, is_done)
+    return effect
+
+
+def check_has_result(name: str, step: str, effect: Effect) -> None:
+    """Raise EffectResultUnavailable if a step took effect, but its result was not stored."""
+    if effect.result_error is not None:
+        raise EffectResultUnavailable(name, step, effect.attempt, effect.result_error)
+
+
+async def run_with_retries(
+    driver: Driver,
+    operation: Callable[[Session], _Result],
+    *,
+    settle: Callable[[Session], object] | None = None,
+) -> _Result:
+    """Run an operation, and wait out an outage unless the caller is stopping.
+
+    `settle` keeps an outcome that this process knows from becoming unknown. If the operation does
+    not finish, it is left in the backlog. After Ctrl-C or a cancellation, it is also tried once.
+    """
+
+    def on_retry(error: Exception) -> None:
+        if driver.is_stopping() and brief.has_expired():
+            raise error
+        if operation is settle:  # after `limit`, the worker does not wait for this thread
+            driver.backlog[operation] = driver.name
+
+    brief = RetryPolicy(BUSY_TIMEOUT_SECONDS)
+    retry = RetryPolicy(MAX_OUTAGE_SECONDS, on_retry=on_retry)
+    try:
+        with driver.waiting():
+            result = await retry.call_async(partial(driver.run, operation), driver.sleep)
+            driver.backlog.pop(operation, None)
+            return result
+    except (Exception, GeneratorExit) as error:  # a coroutine that is being closed cannot wait
+        if settle and is_transient(error):
+            driver.backlog[settle] = driver.name
+        raise
+    except BaseException:
+        if settle:
+            driver.backlog[settle] = driver.name
+            with suppress(*DATABASE_ERRORS):
+                await driver.run(settle)
+                driver.backlog.pop(settle, None)
+        raise

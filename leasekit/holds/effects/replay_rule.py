@@ -1,0 +1,217 @@
+"""The replay rule: no new act and no success until the earlier attempts' acts are reached.
+
+An *act* is a done or open call of a tool or an effect without `repeat`, or of a tool with `key`,
+or a committed step of `record_once`. The rule compares only the names of steps. An attempt that
+breaks it has *departed*. The latest act that it has skipped stores that departure, so that `status`
+can show it and `resolve` can accept it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from leasekit.backends.base import Session
+from leasekit.errors import DEPARTURE_PREFIX, GiveUp
+from leasekit.holds.calls import POLL_SECONDS, Phase
+from leasekit.holds.effects import protocol
+from leasekit.holds.effects.call_site import caller_of
+from leasekit.holds.effects.step_call import StepCall
+from leasekit.holds.effects.steps import steps_of
+from leasekit.holds.gate import WriteGate
+from leasekit.records.steps import store
+from leasekit.records.steps.stored_format import Act, Arguments, SavedTask, strip_prefix
+from leases import raise_if_interrupt
+
+SUSPENSIONS: Final = "GraphInterrupt", "NodeInterrupt", "ApprovalRequired", "CallDeferred"
+DEFAULT_WAIT_SECONDS: Final = 30.0
+OPT_OUT: Final = "begin the work with held.allow_skipping()"
+NO_SUCCESS: Final = "the work cannot succeed"
+
+
+def require_replay(gate: WriteGate, wait_seconds: float) -> None:
+    """Implement `Held.require_replay`."""
+    gate.check_can_have_steps("require_replay")
+    gate.check_is_running()
+    rule_of(gate).wait_seconds = wait_seconds
+
+
+def allow_skipping(gate: WriteGate) -> None:
+    """Implement `Held.allow_skipping`."""
+    gate.check_can_have_steps("allow_skipping")
+    rule = rule_of(gate)
+    if rule.has_begun and not rule.allows_skipping:
+        raise RuntimeError("allow_skipping must be called before the first step of the work")
+    rule.allows_skipping = True
+
+
+def rule_of(gate: WriteGate) -> ReplayRule:
+    """Return the rule of the holder that uses `gate`. From now on, it checks the work's end."""
+    rule: ReplayRule | None = gate.states.get(ReplayRule)
+    if rule is None:
+        rule = ReplayRule(gate)
+        if gate.calls.phase < Phase.ENDED:
+            rule = gate.states.setdefault(ReplayRule, rule)
+            gate.prepare_end_checks = rule.load
+            gate.end_checks[rule] = rule.check_at_end
+    return rule
+
+
+def departure_error(consequence: str, skipped: list[str], opt_out: str = OPT_OUT) -> GiveUp:
+    """Return the error for an attempt that has skipped some acts, of which the last is named."""
+    others = f" and {len(skipped) - 1:,} before it" if len(skipped) > 1 else ""
+    return GiveUp(
+        f"{DEPARTURE_PREFIX}: {consequence}, because this attempt has skipped an earlier one's "
+        f"step {skipped[-1]!r}{others}; record whatever decides a step or, if the work skips or "
+        f"reorders steps on purpose, {opt_out}, which would repeat a generated step; "
+        "see `leases status NAME`"
+    )
+
+
+def describe_held_back(step: str) -> str:
+    """Return the consequence of a departure for a new act."""
+    return f"step {step!r} was not called"
+
+
+def is_suspension(error: Exception) -> bool:
+    """Return whether a framework repeats the call later, instead of telling its model."""
+    return any(kind.__name__ in SUSPENSIONS for kind in type(error).__mro__)
+
+
+class ReplayRule:
+    """Applies the rule to one holder. Any thread can use it.
+
+    Attributes:
+        wait_seconds: How long a new act waits for parallel branches.
+        allows_skipping: Whether the work has opted out. Its acts are still marked.
+        has_begun: Whether the work has reached a step.
+        list_avoided: Returns the acts of the saved `@task` calls that their node has yet to repeat.
+    """
+
+    def __init__(self, gate: WriteGate) -> None:
+        self.wait_seconds = DEFAULT_WAIT_SECONDS
+        self.allows_skipping = self.has_begun = False
+        self.list_avoided: Callable[[], list[str]] = list
+        self._gate, self._steps, self._caller = gate, steps_of(gate), caller_of(gate)
+        self._acts = self._steps.acts
+        self._skipped: list[str] = []  # by the departure that has decided the work
+        self._waiting: set[str] = set()  # the steps of new acts
+
+    async def note_call(self, call: StepCall, act: Act) -> None:
+        """Note that the work has reached a step. `act` says where."""
+        self.has_begun = True
+        await self._steps.load(call)
+        self._acts.note_task(SavedTask(*act.task) if act.task else None, act.task_ids)
+        # The retry of a turn that has stopped at an interrupt uses copies of its own steps.
+        await self._clear_departures(call, self._acts.reach([call.step, strip_prefix(call.step)]))
+
+    async def note_replay(self, call: StepCall, refused: Arguments | None) -> None:
+        """Let a call's stored result or refusal stand for the acts inside it."""
+        await self._clear_departures(call, self._acts.note_replay(call.step, refused))
+
+    async def _clear_departures(self, call: StepCall, steps: Iterable[str]) -> None:
+        for step in steps:
+            clear = partial(store.clear_departure, caller=self._caller, step=step)
+            await protocol.run_with_retries(call, clear)
+
+    async def admit(self, call: StepCall, act: Act, *, may_wait: bool = True) -> Act:
+        """Wait until an act may start, and return its mark. Raise GiveUp if it may not."""
+        if not self._acts.is_new(call.step):
+            return act._replace(may_resume=True)
+        if not self.allows_skipping and (self._acts.has_missing() or self.list_avoided()):
+            self._waiting.add(call.step)
+            try:
+                if error := await self._wait(call, self.wait_seconds if may_wait else 0):
+                    call.decide(error)
+                    raise error
+            finally:
+                self._waiting.discard(call.step)
+        self._steps.before_new_act(call)
+        return act
+
+    async def _wait(self, call: StepCall, seconds: float) -> Exception | None:
+        """Return why the parallel branches have not reached the missing acts, unless they have."""
+        gate, consequence = self._gate, describe_held_back(call.step)
+        deadline = time.monotonic() + min(seconds, self._steps.max_wait_seconds)
+        gate.backlog[self._store_departure] = self._caller.name
+        gate.find_departure = partial(self._describe_missing, consequence)
+        while self._must_wait(call.step):
+            await call.admit()
+            if gate.calls.phase > Phase.RUNNING:  # which admits a nested call, but no other branch
+                return gate.calls.decision or gate.describe_stop()
+            if time.monotonic() >= deadline:
+                return self._depart(consequence, self._acts.list_missing()) or gate.find_departure()
+            await call.sleep(POLL_SECONDS)
+        return None
+
+    def _must_wait(self, step: str) -> bool:
+        """Calls that were refused after acts of their own can reach those only by running again."""
+        outside = self._waiting.copy() if self._acts.list_possibly_inside(step) else ()
+        return self._acts.has_missing(outside=outside) or bool(self.list_avoided())
+
+    def _describe_missing(self, consequence: str) -> GiveUp | None:
+        skipped = self._acts.list_missing() or self.list_avoided()
+        return departure_error(consequence, skipped) if skipped else None
+
+    def check_result(self, call: StepCall) -> None:
+        """Keep a call's result from standing for acts that its function has just skipped.
+
+        A repeatable call records no result, so that a retry can take the earlier path through it.
+        Any other has taken effect, so the act is detached from it instead.
+        """
+        skipped = self._acts.list_missing(inside=call.step)
+        if not (error := self._depart(f"the work stops after step {call.step!r}", skipped)):
+            return
+        if call.may_repeat:
+            call.failure = call.failure or error
+            call.decide(error)
+        elif not call.failure:
+            detach = partial(store.detach_act, caller=self._caller, step=skipped[-1])
+            self._gate.backlog[detach] = self._caller.name
+            self._gate.calls.decide(error)
+
+    def check_checkpoint(self, start: SavedTask) -> None:
+        """Raise GiveUp if a checkpoint would let a retry skip a task that has skipped its act."""
+        skipped = self._acts.list_missing_before(start)
+        if error := self._depart("the checkpoint was not saved", skipped):
+            self._gate.calls.decide(error)
+            raise error
+
+    # ---- The end of the work
+
+    async def load(self, is_async: bool) -> None:
+        """Read the earlier acts if no step has done so. Without them, the work cannot succeed."""
+        if self._steps.is_loaded or self.allows_skipping:
+            return
+        driver = StepCall(self._gate, "", "", may_repeat=True, is_async=is_async)
+        try:
+            await self._steps.load(driver)
+        except Exception as error:
+            raise_if_interrupt(error)
+            self._gate.calls.decide(error)
+
+    def check_at_end(self) -> None:
+        """Give up work that would otherwise succeed without a required act."""
+        gate = self._gate
+        gate.states.pop(ReplayRule, None)  # it refers to the gate
+        if gate.has_raised or gate.find_failure():
+            return
+        if error := self._depart(NO_SUCCESS, self._acts.list_missing()):
+            gate.calls.decide(error)
+
+    def _depart(self, consequence: str, skipped: list[str]) -> GiveUp | None:
+        """Return the error for some skipped acts, if they are a departure, and have them stored."""
+        if not skipped or self.allows_skipping:
+            return None
+        if not self._gate.find_failure():  # which would explain why they are skipped
+            self._skipped = self._skipped or skipped
+            self._gate.backlog[self._store_departure] = self._caller.name
+        return departure_error(consequence, skipped)
+
+    def _store_departure(self, session: Session) -> None:
+        """Also store what a wait was missing when `limit` or a shutdown ended it."""
+        was_stopped = self._gate.client.cancellation.lost.is_set()
+        skipped = self._skipped or (self._acts.list_missing() if was_stopped else [])
+        self._acts.store_departure(session, self._caller, skipped)

@@ -1,0 +1,104 @@
+"""What the calls of effects, tools and models share: a holder, a step and a place in the work."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
+from functools import partial
+from typing import Any, TypeVar
+
+from leasekit.backends.base import Session
+from leasekit.holds.calls import ActiveCall, ticks
+from leasekit.holds.effects import protocol
+from leasekit.holds.effects.call_site import caller_of
+from leasekit.holds.effects.steps import steps_of
+from leasekit.holds.gate import WriteGate
+from leasekit.records.jobs.operations import read_scope
+from leasekit.records.steps.model import Call
+from leasekit.records.steps.stored_format import Arguments, digest
+from leases import LeaseLost
+
+_Result = TypeVar("_Result")
+
+
+class StepCall(ActiveCall):
+    """An active call that is also a `protocol.Driver`.
+
+    Attributes:
+        gate: The holder.
+        step: The name of its step, or the empty string if it serves only as a driver.
+        identity: Tells it from the work's other calls, in the same way in every attempt.
+        function: The user's function, if it has one, until it has ended.
+        mark: Its task in a turn. `AgentHooks.choose_step` sets it.
+        place: What encloses it in an agent's work. `AgentHooks.add_place` sets it.
+        has_refused: Whether its function has said that it did nothing.
+        has_unplaced_acts: Whether its outcome must store that field of `Binding`.
+    """
+
+    has_refused = has_unplaced_acts = False
+
+    def __init__(
+        self, gate: WriteGate, source: str, step: str, *, may_repeat: bool, is_async: bool
+    ) -> None:
+        super().__init__(gate.calls, source, may_repeat=may_repeat)
+        self.name, self.backlog = gate.client.lease.resource, gate.backlog
+        self.step = self.identity = step
+        self.function: object = None
+        self.mark = ""
+        self.place: Any = None
+        self.gate, self._steps, self._is_async = gate, steps_of(gate), is_async
+
+    async def admit(self) -> None:
+        """Raise an exception unless the call may start."""
+        try:
+            self.gate.check_may_call(self)
+        except LeaseLost as error:
+            detail = protocol.describe_refusal(self.step, error)
+            await self.gate.report_rejection("effect_rejected", detail, is_async=self._is_async)
+            raise
+
+    async def new_call(self, *, repeat: bool, arguments: Arguments | None = None) -> Call:
+        """Return the argument of the step's transitions."""
+        steps = self._steps
+        if steps.scope is None:
+            steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
+        call = protocol.new_call(caller_of(self.gate), steps.scope, self.step, repeat=repeat)
+        return call._replace(arguments=arguments, tick=next(ticks), mark=self.mark)
+
+    def list_enclosing_steps(self) -> list[str]:
+        """Return the digests of the steps around the call, innermost first."""
+        return [digest(each.step) for each in self.list_ancestors() if isinstance(each, StepCall)]
+
+    def mark_as_unplaced(self, outers: Iterable[ActiveCall]) -> None:
+        """Let a later replay of any of some calls stand for the acts that ANY_STEP encloses."""
+        for outer in outers:
+            if isinstance(outer, StepCall):
+                outer.has_unplaced_acts = True
+
+    # ---- The methods of `Driver`
+
+    async def run(self, operation: Callable[[Session], _Result]) -> _Result:
+        """Call `operation` with a session, and stop the work if its lease is lost."""
+        try:
+            return await self.gate.call_database(operation, is_async=self._is_async)
+        except LeaseLost as error:
+            self.gate.abandon(error)
+            raise
+
+    async def sleep(self, seconds: float) -> None:
+        """Sleep, on the event loop if the caller has one."""
+        if not self._is_async:
+            time.sleep(seconds)
+            return
+        import asyncio  # slow to import
+
+        await asyncio.sleep(seconds)
+
+    def waiting(self) -> AbstractContextManager[object]:
+        """Mark a wait for the lease database."""
+        return self.gate.database_waits.waiting()
+
+    def is_stopping(self) -> bool:
+        """Return whether `held.lost` is set."""
+        return self.gate.client.cancellation.lost.is_set()

@@ -1,0 +1,1 @@
+"""Fenced files: publish a new output, or edit and merge a shared file."""

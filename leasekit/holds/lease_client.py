@@ -1,0 +1,208 @@
+"""Acquire, confirm and release one lease. `renewal` decides when to renew it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, closing, nullcontext
+from functools import partial
+
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Session, clock, worker_id
+from leasekit.backends.retry import retry_briefly
+from leasekit.holds.cancellation import Cancellation
+from leasekit.records.events.logger import log_event
+from leasekit.records.events.model import EventKind, NewEvent
+from leasekit.records.leases import grants
+from leasekit.records.leases.rules import is_current, is_same_grant, loss_error
+from leases import Lease, LeaseLost, Leases, scoped, suppress_errors
+
+
+class LeaseClient:
+    """Makes the database calls for one lease, on the working thread and the renewal thread.
+
+    An expired lease is not necessarily lost. The client claims it again, and if the new epoch is
+    exactly one higher, no other worker held it in between.
+
+    Attributes:
+        lease: The current lease. Its epoch rises each time it is claimed again. Renewals extend
+            only the deadline in the database, which can therefore be later than this one.
+        initial_epoch: The epoch that the work sees as `held.epoch`.
+        renewed_at_ms: When the lease was last granted or renewed in that epoch, by `clock`.
+        ttl_ms: The duration of the lease.
+        cancellation: Stops the work if the lease is lost.
+        busy_timeout_seconds: How long one call waits for the database.
+    """
+
+    def __init__(
+        self, session: Session, lease: Lease, ttl_ms: int, cancellation: Cancellation
+    ) -> None:
+        self.lease = lease
+        self.initial_epoch = lease.epoch
+        self.renewed_at_ms = lease.deadline - ttl_ms
+        self.cancellation = cancellation
+        self.busy_timeout_seconds = session.busy_timeout_seconds
+        self._session = session
+        self.ttl_ms = ttl_ms
+        self._is_stopped = False
+        self._is_released = False
+        self._is_confirming = False
+        # Held by a thread that may change the epoch. Its signal handler can end the hold.
+        self._reclaim_lock = threading.RLock()
+
+    def needs_renewal(self) -> bool:
+        """Return False once the work has ended or has been cancelled."""
+        return not self._is_stopped and self.cancellation.reason is None
+
+    def confirm(self) -> None:
+        """Verify the lease, and claim it again if it has expired. Raise LeaseLost if it is lost."""
+        with self._reclaim_lock, self.usable_session() as session:
+            self._confirm(session.leases)
+
+    def confirm_while_running(self, session: Session) -> None:
+        """Like `confirm`, for a thread that can outlive the work and has its own `session`.
+
+        It never claims a released lease again.
+        """
+        with self._reclaim_lock:
+            self.cancellation.raise_if_cancelled()
+            if self._is_stopped:
+                raise self.describe_end()
+            self._confirm(session.leases)
+
+    def new_event(self, kind: EventKind, detail: str) -> NewEvent:
+        """Return an event of the attempt that holds this lease."""
+        return NewEvent(self.lease.resource, self.initial_epoch, self.lease.owner, kind, detail)
+
+    def describe_end(self) -> LeaseLost:
+        """Return the exception for a use of the lease after its work has ended."""
+        return LeaseLost(self.lease.resource, self.initial_epoch, self.initial_epoch)
+
+    @scoped
+    def try_lock(self) -> Iterator[bool]:
+        """Yield whether the renewal thread may claim the lease again and replace `self.lease`.
+
+        It may not after the work has ended, or while another thread is confirming the lease.
+        Waiting for that thread would delay the other leases.
+        """
+        if not self._reclaim_lock.acquire(blocking=False):
+            yield False
+            return
+        try:
+            yield self.needs_renewal()
+        finally:
+            self._reclaim_lock.release()
+
+    def renew_or_reclaim(self, table: Leases) -> Lease | None:
+        """Extend the lease through the renewal thread's `table`. Raise LeaseLost if it is lost.
+
+        Return None if `try_lock` fails, or if the work has completed the lease itself.
+        """
+        with self.try_lock() as is_locked:
+            if not is_locked:
+                return None
+            if renewed := table.renew(self.lease, now=clock(), ttl=self.ttl_ms):
+                return renewed
+            row = table.get(self.lease.resource)
+            if row and is_same_grant(row, self.lease) and row.result is not None:
+                self._is_stopped = True
+                return None
+            self._confirm(table)
+            return self.lease
+
+    def _confirm(self, table: Leases) -> None:
+        if self._is_confirming:
+            self._confirm_without_claiming(table)
+            return
+        try:
+            self._is_confirming = True
+            self._confirm_or_reclaim(table)
+        finally:
+            self._is_confirming = False
+
+    def _confirm_without_claiming(self, table: Leases) -> None:
+        """Serve a signal handler that has interrupted `_confirm`.
+
+        If either call claimed the lease again, the other could take that for a takeover.
+        """
+        row = table.get(self.lease.resource)
+        if row is None or not is_current(row, self.lease) or row.deadline <= clock():
+            raise RuntimeError(
+                f"cannot confirm the lease on {self.lease.resource!r} in a signal handler or a "
+                "finalizer: it has expired or changed during the interrupted call"
+            )
+
+    def _confirm_or_reclaim(self, table: Leases) -> None:
+        lease = self.lease
+        while True:
+            # Read first. A blind claim could end the expired lease of a paused successor.
+            row = table.get(lease.resource)
+            if row is None or not is_current(row, lease):
+                raise loss_error(lease, row)
+            now = clock()
+            if row.deadline > now:
+                self.lease = lease._replace(deadline=row.deadline)
+                return
+            # Do not seal the sink, because the work still writes with its initial epoch.
+            claimed = table.claim(lease.resource, lease.owner, now=now, ttl=self.ttl_ms)
+            if claimed and claimed.epoch == lease.epoch + 1:
+                self.lease = claimed
+                return
+            if claimed:  # another worker held the lease between the read and the claim
+                table.release(claimed, now=now)
+            # Read again: a delayed renewal of our own can also make the claim fail.
+
+    def describe_loss(self) -> LeaseLost:
+        """Read the latest epoch, and return the exception that reports the lease as lost."""
+        with self.usable_session() as session:
+            return loss_error(self.lease, session.leases.get(self.lease.resource))
+
+    def abandon(self, reason: Exception) -> None:
+        """Stop renewing a lease that cannot be kept, and cancel the work."""
+        self._is_stopped = True
+        self.cancellation.cancel(reason)
+
+    def stop_renewal(self) -> Lease:
+        """Stop renewing, and return the lease once the renewal thread cannot claim it again."""
+        self._is_stopped = True
+        with self._reclaim_lock:
+            return self.lease
+
+    def release(self, ending: NewEvent | None = None) -> None:
+        """Release the lease and record `ending`. If the database fails, the lease expires."""
+        self.stop_renewal()
+        if self._is_released or self.cancellation.is_database_unavailable:
+            return
+        self._is_released = True
+        with suppress_errors(Exception):
+            retry_briefly(partial(self._release, ending), self.busy_timeout_seconds)
+
+    def _release(self, ending: NewEvent | None) -> None:
+        with self.usable_session() as session:
+            grants.release(session, self.lease, ending)
+
+    def usable_session(self) -> AbstractContextManager[Session]:
+        """Return the client's session, or a temporary one if the caller cannot use it."""
+        if self._session.is_usable():
+            return nullcontext(self._session)
+        return closing(self._session.backend.session(self.busy_timeout_seconds))
+
+
+def acquire(
+    session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
+) -> LeaseClient:
+    """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed.
+
+    The history records the claim, unless it is that of an output file.
+    """
+    is_recorded = not resource.startswith(FILE_SCHEME)
+    claim = partial(grants.claim, session, resource, worker_id(), ttl_ms, is_recorded=is_recorded)
+    lease, event = retry_briefly(claim, session.busy_timeout_seconds)
+    if is_recorded:
+        log_event(event)
+    return LeaseClient(session, lease, ttl_ms, cancellation)
+
+
+def busy_timeout_seconds(ttl_ms: int) -> float:
+    """Return a lock timeout with which one blocked call uses at most half of a lease's TTL."""
+    ttl_seconds = ttl_ms / 1000
+    return min(BUSY_TIMEOUT_SECONDS, ttl_seconds / 2)

@@ -1,1 +1,0 @@
-"""Acquire a lease, renew it while work runs, and release it."""

@@ -1,1 +1,0 @@
-"""Publish output files atomically, and fence off stale workers."""

@@ -1,0 +1,403 @@
+"""One attempt at a job, from its claim to its verdict. The worker records that verdict."""
+
+from __future__ import annotations
+
+import errno
+import math
+import os
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from typing import Final, Protocol, TypeVar
+
+from leasekit.backends.base import clock
+from leasekit.backends.outage import OutageView
+from leasekit.backends.retry import is_transient
+from leasekit.backends.shared_session import SharedSession
+from leasekit.errors import EffectUnknown, Taken
+from leasekit.holds.backlog import Backlog
+from leasekit.holds.calls import Phase
+from leasekit.holds.cancellation import Cancellation
+from leasekit.holds.gate import WriteGate
+from leasekit.holds.held import Held
+from leasekit.holds.lease_client import LeaseClient, acquire
+from leasekit.holds.renewal import RenewalScheduler
+from leasekit.holds.run import UserCodeRun, open_output
+from leasekit.queue.worker import exits
+from leasekit.queue.worker.exits import HandlerExit
+from leasekit.queue.worker.faults import SHORTAGE_REASON, FaultWatch
+from leasekit.queue.worker.reporting import Reporter
+from leasekit.queue.worker.settings import WorkerSettings
+from leasekit.records.events.exceptions import describe_exception, format_traceback
+from leasekit.records.events.model import NO_RESULT_DETAIL, STOPPED_DETAIL
+from leasekit.records.jobs import blocked, values
+from leasekit.records.jobs.claims import Claim
+from leasekit.records.jobs.endings import OWN_LOCK_NOTE, RULES, Ending
+from leasekit.records.jobs.lock_waits import Blockage, is_locked_file
+from leasekit.records.jobs.names import quoted
+from leasekit.records.jobs.outcomes import Verdict, VerdictKind
+from leasekit.records.jobs.reasons import HELD_UP_TEXT
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.jobs.transitions import JobRecord
+from leasekit.records.leases.rules import loss_error
+from leasekit.records.steps.intents import raise_if_intent_is_open
+from leasekit.util.timer import SharedTimer
+from leases import LeaseLost
+
+# The job's name cannot be the path of a file, on any worker.
+INVALID_PATH_ERRNOS: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
+STAGING_REMOVED_REASON: Final = "its staging directory was removed before the output was published"
+LIMIT_PASSED: Final = Blockage("its limit passed while it waited for its fence", may_be_own=True)
+SKIPPED: Final = Verdict(VerdictKind.SKIPPED, "it is a directory that contains other jobs")
+PROVISIONAL: Final = Verdict(VerdictKind.PROVISIONAL)
+
+_Result = TypeVar("_Result")
+
+
+class WorkerServices(Protocol):
+    """What a `Worker` provides to all its attempts."""
+
+    settings: WorkerSettings
+    reporter: Reporter
+    scheduler: RenewalScheduler
+    timer: SharedTimer
+    shared_session: SharedSession
+    backlog: Backlog
+    outage: OutageView
+    faults: FaultWatch
+    stop_at: float
+
+    def wait_out(self, operation: Callable[[], _Result]) -> _Result:
+        """Retry a database call during an outage."""
+
+
+class Attempt:
+    """The worker calls `start`, `conclude`, `ending` and `close`, in that order.
+
+    In between, the first call of `end` or `time_out` fixes the verdict, and `interrupt` can do
+    so. Any thread can call those methods.
+
+    Attributes:
+        claimed: The job, as the claim stored it.
+        client: Its lease, which the worker renews until `ending` or `close`.
+        held: What the handler receives.
+        verdict: None until it is fixed.
+        exit: How the handler ended, or None while it runs. It can outlast a timeout.
+        error: The exception to log if the attempt counts as a failure.
+        failure_note: Text to append to the reason in that case.
+        is_pending: Whether the executor has accepted the handler, but could not start it yet.
+        is_uncounted: Whether the worker has recorded the `provisional_ending`.
+        calls: The effects, tools and checkpoints of the handler.
+        conclusion: What the worker records: the verdict, or why the output was not published.
+    """
+
+    held: Held
+
+    def __init__(self, claim: Claim, store: JobStore, worker: WorkerServices) -> None:
+        self.name = claim.job.name
+        self.queue = claim.queue
+        self.claimed = claim.job
+        self.verdict: Verdict | None = None
+        self.exit: HandlerExit | None = None
+        self.error: BaseException | None = None
+        self.failure_note = ""
+        self.is_pending = False
+        self.is_uncounted = False
+        self.conclusion: Verdict | None = None
+        self._verdict_lock = threading.Lock()
+        self._payload = claim.payload
+        self._store = store
+        self._worker = worker
+        self._settings = settings = worker.settings
+        self._cancellation = Cancellation()
+        self.client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
+        session = worker.shared_session
+        self._gate = WriteGate(self.client, session, worker.scheduler, "job", worker.backlog)
+        self._gate.report_blockage = blocked.ReasonWriter(claim.job, session).report
+        self.calls = self._gate.calls
+        self.calls.stop_at = lambda: worker.stop_at
+        self._user_code = UserCodeRun(
+            self.name, self._gate, self._cancellation, settings.limit_seconds
+        )
+        self._cleanup = ExitStack()  # of the output file and the timer
+
+    # ---- Starting
+
+    def start(self) -> None:
+        """Set up the payload and the output, or else end the attempt without its handler."""
+        try:
+            if self._is_directory_of_jobs():
+                self.end(HandlerExit(SKIPPED))
+                return
+            payload = values.decode("the payload", self._payload)
+            self._set_up_output()
+        except Exception as error:
+            self._worker.outage.note_error(error)
+            self.end(_describe_setup_error(error))
+            return
+        self.held = self._user_code.start()
+        self.held.payload = payload
+        self.held.queue = self.queue
+        self.held.attempt = self.claimed.attempts
+
+    def start_timer(self) -> None:
+        """Call `time_out` on another thread when `limit` passes."""
+        self._user_code.call_at_limit(self._worker.timer, self.time_out, self._cleanup)
+
+    def _is_directory_of_jobs(self) -> bool:
+        """Return whether the output file would take the place of other jobs' directory.
+
+        `find` lists each directory before its contents.
+        """
+        pattern = self._settings.output_pattern
+        return (
+            pattern is not None
+            and pattern.ends_with_name
+            and os.path.isdir(self.name)
+            and self._store.has_jobs_under(self.name)
+        )
+
+    def _set_up_output(self) -> None:
+        """Lease the output file, if there is one, and create its staging directory."""
+        pattern = self._settings.output_pattern
+        stored_dir = self.claimed.staging_dir
+        if pattern is None or stored_dir is None:
+            return
+        session = self._store.session
+        _, _, token = stored_dir.rpartition("-")  # so that the real directory gets the stored name
+        output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
+        output.index = pattern.index
+        output.warn = self._worker.reporter.warning
+
+        file_client = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
+        self._cleanup.callback(file_client.release)
+        if self.client.lease.deadline <= clock():
+            # Another worker may have completed the job during a pause. If this one then crashed, no
+            # later holder would remove its staging directory.
+            self.client.confirm()
+        self._worker.scheduler.add(file_client)
+        self._user_code.stage_output(output, file_client, self._cleanup)
+
+        # `cancel` removes the stored directory, which is the wrong one if the file is a symlink.
+        if output.staging_dir != os.path.realpath(stored_dir):
+
+            def set_staging_dir(job: JobRecord, now: int) -> JobRecord:
+                is_running = job.awaits_outcome() and job.epoch == self.claimed.epoch
+                return job._replace(staging_dir=output.staging_dir) if is_running else job
+
+            job, _ = self._worker.wait_out(partial(self._store.update, self.name, set_staging_dir))
+            self._check_is_latest(job)
+
+    def _check_is_latest(self, job: JobRecord | None) -> None:
+        """Raise LeaseLost if the job was taken over, cancelled or forgotten."""
+        lease = self.client.lease  # its epoch proves nothing: the renewal thread can raise it
+        if job is None or job.epoch != self.claimed.epoch or job.lease.owner != lease.owner:
+            raise loss_error(lease, job.lease if job else None)
+
+    # ---- Reaching a verdict
+
+    def seconds_past_limit(self) -> float:
+        """Return the time since `limit` passed. It is negative until then, and during a commit."""
+        return min(self._user_code.seconds_past_limit(), -self.seconds_to_commit())
+
+    def seconds_to_commit(self) -> float:
+        """Return how long to leave the hook alone. It gets a `ttl` if the handler has succeeded."""
+        return self.calls.committing_since + self.client.ttl_ms / 1000 - time.monotonic()
+
+    def warn_of_slow_hook(self) -> None:
+        """Report a hook that has blocked for a `ttl`. Its wait can be healthy, so it continues."""
+        ttl = self.client.ttl_ms / 1000
+        if self.exit is None and time.monotonic() - self.calls.in_hook_since > ttl:
+            self.calls.in_hook_since = math.inf
+            self._worker.reporter.warning(
+                f"{quoted(self.name)} has waited for its hook for more than {ttl:g} s; "
+                "look for a lock that is not released in `finally`, or a blocked event loop"
+            )
+
+    def _keep_failure(self) -> None:
+        """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""
+        with self._verdict_lock:
+            if self.verdict is None and (failure := self.calls.failure) is not None:
+                self.verdict = self._judge(exits.raised(failure))
+
+    def interrupt(self) -> None:
+        """Ask the handler to stop, unless it is committing. The lease is renewed meanwhile."""
+        if self.seconds_to_commit() <= 0:
+            self._keep_failure()
+            self._cancellation.is_interrupted = True
+            self.calls.advance(Phase.STOPPING)
+            self._cancellation.lost.set()
+
+    def end(self, handler_exit: HandlerExit) -> Verdict:
+        """Note how the handler ended, and return the verdict that stands."""
+        self._gate.end()
+        kind = handler_exit.verdict.kind
+        is_stopping = kind is VerdictKind.STOPPED or handler_exit.stops_worker
+        if self.calls.decision is not None and not is_stopping:
+            handler_exit = exits.raised(self.calls.decision)
+        elif self.calls.unfinished and kind is VerdictKind.SUCCEEDED:
+            handler_exit = exits.raised(self.calls.unfinished)
+        has_failed = handler_exit.verdict.kind is VerdictKind.FAILED and not is_stopping
+        if has_failed and self._worker.faults.explains_failure():
+            handler_exit = HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
+        with self._verdict_lock:
+            self.verdict = self.verdict or self._judge(handler_exit)
+            self.exit = self.exit or handler_exit
+            return self.verdict
+
+    def time_out(self) -> bool:
+        """Note that `limit` has passed, and return whether the handler is still running."""
+        self._keep_failure()
+        with self._verdict_lock:
+            if self.exit is None and self.seconds_to_commit() <= 0:
+                self.verdict = self.verdict or self._judge(None)
+                self._user_code.expire()
+            return self.exit is None
+
+    def _judge(self, handler_exit: HandlerExit | None) -> Verdict:
+        """Return the verdict on a handler that has ended or, without an exit, reached its limit.
+
+        A handler that saw `held.lost` can return early or fail in any way, so the reason for that
+        event takes precedence, unless the handler had already given up or postponed its job.
+        """
+        cause = self._cancellation.reason
+        if handler_exit and handler_exit.verdict == self.calls.requested_verdict:
+            return handler_exit.verdict
+        if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
+            return handler_exit.verdict
+        if self._cancellation.is_interrupted:
+            return exits.stopped().verdict
+        if handler_exit is None:
+            if self.is_pending:
+                return Verdict(VerdictKind.LOOP_BLOCKED, "the event loop is blocked")
+            if not cause and (departure := self._gate.find_departure()):
+                return exits.raised(departure).verdict
+            if self._gate.is_waiting() or self.was_stopped_by_outage():
+                return Verdict(VerdictKind.TIMED_OUT_IN_OUTAGE, HELD_UP_TEXT)
+            if self._gate.lock_waits.is_waiting() and not cause:
+                return exits.blocked(LIMIT_PASSED).verdict
+            own = Verdict(VerdictKind.TIMED_OUT, self._user_code.describe_timeout())
+        else:
+            own, error, _ = handler_exit
+            if self.was_stopped_by_outage() or self._gate.is_outage(error):
+                note = OWN_LOCK_NOTE if is_locked_file(cause or error) else ""
+                return Verdict(VerdictKind.OUTAGE, f"{cause or error}{note}")
+        return Verdict(VerdictKind.FAILED, describe_exception(cause)) if cause else own
+
+    def was_stopped_by_outage(self) -> bool:
+        """Return whether the lease could not be renewed, or was then lost, because of an outage."""
+        reason = self._cancellation.reason
+        if isinstance(reason, LeaseLost):
+            return self._worker.outage.last_error_ms >= self.client.renewed_at_ms
+        return reason is not None and is_transient(reason)
+
+    # ---- After the verdict
+
+    def conclude(self) -> None:
+        """Publish the output of a success, or else discard it. This sets `conclusion`."""
+        verdict = self.verdict or self.end(exits.stopped())
+        cause = self._cancellation.reason
+        error = self.exit.error if self.exit else None
+        if error is None or error is cause:  # a traceback says nothing about `limit`
+            error = None if isinstance(cause, TimeoutError) else cause
+        try:
+            if verdict.kind is VerdictKind.SUCCEEDED:
+                verdict, error, _ = self._publish(verdict)
+        except BaseException as interrupt:
+            verdict, error, _ = exits.stopped(interrupt)
+            raise
+        finally:
+            self.conclusion, self.error = verdict, error
+            self._clean_up(verdict)
+
+    def _publish(self, success: Verdict) -> HandlerExit:
+        """Replace the output file, if there is one. Describe the success, or what prevented it."""
+        if output := self._user_code.output:
+            try:
+                self._worker.wait_out(self._check_may_publish)
+                self._worker.wait_out(output.publish)
+            except Exception as error:
+                if isinstance(error, LeaseLost) and error.resource == output.resource:
+                    return exits.failed(STAGING_REMOVED_REASON)  # `decide` checks for a takeover
+                return exits.stopped(error) if is_transient(error) else exits.raised(error)
+        detail = self._user_code.describe_success()
+        if success.result.error:
+            detail += f"; {NO_RESULT_DETAIL}: {values.without_repr(success.result.error)}"
+        return HandlerExit(Verdict(success.kind, detail, success.result))
+
+    def _check_may_publish(self) -> None:
+        self._gate.backlog.store(self._store.session, [self.name])
+        self.client.confirm()
+        if self._gate.may_have_been_forgotten():
+            self._check_is_latest(self._store.find(self.name))
+        raise_if_intent_is_open(self._store.session, self.name)
+
+    def _clean_up(self, conclusion: Verdict) -> None:
+        """Remove the staging directory now, because the worker can die while it waits to record.
+
+        After a failure, the output file stays leased, so that `decide` can recognize a takeover.
+        """
+        if conclusion.kind is VerdictKind.STOPPED:
+            self._cancellation.lost.set()  # for any thread that the handler has left running
+            if self.error:
+                self._user_code.warn_if_discarded(self.error)
+        if conclusion.kind in (VerdictKind.SUCCEEDED, VerdictKind.STOPPED):
+            self._cleanup.close()
+        elif self._user_code.output:
+            self._user_code.output.clean_up()
+
+    def can_be_uncounted(self) -> bool:
+        """Return whether a running attempt is in the count, although no verdict counts it."""
+        if self.is_uncounted or self.exit or self.conclusion:
+            return False
+        return self.verdict is None or not RULES[self.verdict.kind].is_counted
+
+    def provisional_ending(self) -> Ending:
+        """Return the ending that uncounts the attempt while its handler is still running."""
+        return Ending(self.claimed, self.client.lease, PROVISIONAL, self._settings.max_attempts)
+
+    def ending(self) -> Ending:
+        """Stop renewal, which could claim a released lease again, and return what to record."""
+        output = self._user_code.output
+        has_returned = self.verdict is not None and self.verdict.kind is VerdictKind.SUCCEEDED
+        verdict = self.conclusion or exits.stopped().verdict
+        if verdict.kind is VerdictKind.STOPPED and (departure := self._gate.find_departure()):
+            verdict = Verdict(VerdictKind.STOPPED_OFF_PATH, f"{STOPPED_DETAIL}: {departure}")
+        return Ending(
+            self.claimed,
+            self.client.stop_renewal(),
+            verdict,
+            self._settings.max_attempts,
+            output.client.stop_renewal() if output and output.client else None,
+            self._user_code.published_name(),
+            self.failure_note,
+            format_traceback(self.error),
+            has_returned or isinstance(self.calls.unfinished, EffectUnknown),  # found for a hook
+        )
+
+    def close(self) -> None:
+        """Release the output file. Unless the ending was recorded, the job's lease expires."""
+        self.client.stop_renewal()
+        self._cleanup.close()
+        # Free the handler's local variables, which its exceptions keep in reference cycles.
+        self.error = self.calls.decision = self.calls.failure = self.calls.unfinished = None
+        if self.exit and self.exit.error is not None and not self.exit.stops_worker:
+            self.exit = HandlerExit(self.exit.verdict)
+        if reason := self._cancellation.reason:  # the handler's calls may have raised it
+            reason.__traceback__ = reason.__context__ = None
+
+
+def _describe_setup_error(error: Exception) -> HandlerExit:
+    if is_transient(error):
+        verdict = Verdict(VerdictKind.OUTAGE, str(error))
+    elif isinstance(error, (Taken, LeaseLost)):
+        verdict = Verdict(VerdictKind.OUTPUT_TAKEN, str(error))
+    elif isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
+        verdict = Verdict(VerdictKind.SETUP_FAILED, describe_exception(error))
+    elif isinstance(error, (OSError, ValueError, OverflowError)):
+        verdict = Verdict(VerdictKind.INVALID, str(error))
+    else:
+        return exits.failed(describe_exception(error), error, stops_worker=True)
+    return HandlerExit(verdict, error)

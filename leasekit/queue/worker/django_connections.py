@@ -1,0 +1,158 @@
+"""Clean up Django's connections between jobs, as Django does between requests, and check commits.
+
+`django.db.close_old_connections` is not enough. It hands the next job a connection that the server
+has dropped, and it closes connections that the caller of `work` is using, as in a `TestCase`.
+
+This module does not import Django. A program that has not imported it has no such connections.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+from leasekit.backends.base import LIBPQ_IN_ERROR
+from leasekit.holds.calls import enclosing_calls
+from leases import suppress_errors
+
+if TYPE_CHECKING:  # slow to import
+    from asyncio import Task
+
+MAX_CHECK_SECONDS: Final = 0.01
+NOT_WRITES: Final = "SELECT", "SET", "SAVEPOINT", "RELEASE", "ROLLBACK"
+CHANGES_ROWS: Final = r"(?i)(^|[();]|\*/)\s*(INSERT|UPDATE|DELETE|MERGE|TRUNCATE)\b"
+CANNOT_COMMIT: Final = (
+    "Django cannot commit the handler's writes, because the handler closed the connection "
+    "or caught an error outside a nested atomic block"
+)
+
+
+def _is_in_use() -> bool:
+    """Return whether the program has imported and configured Django's database layer."""
+    if "django.db" not in sys.modules:
+        return False
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    return settings is not None and bool(settings.configured)
+
+
+class DjangoConnections:
+    """Cleans up the connections of each thread that runs handlers. Create it before any job."""
+
+    def __init__(self) -> None:
+        # The caller's may have session state, such as a lock or a cursor, so they stay open.
+        self._callers = [each.connection for each in list_wrappers() if each.connection]
+
+    def prepare(self) -> None:
+        """Close the calling thread's connections that are too old, or no longer work."""
+        if _is_in_use():
+            self.release()
+            _close_broken()
+
+    def release(self) -> None:
+        """Close those that the settings do not keep, or return them to Django's pool."""
+        _for_each_open(self._release)
+
+    def _release(self, wrapper: Any) -> None:
+        # Without autocommit, as in an `atomic` block, it can have writes that commit later.
+        if wrapper.autocommit and wrapper.connection not in self._callers:
+            wrapper.close_if_unusable_or_obsolete()
+
+
+class SharedDjangoConnections:
+    """Cleans up on the one thread that runs the queries of all coroutines.
+
+    Concurrent jobs share that thread's connections, so working ones must stay open.
+    """
+
+    def __init__(self) -> None:
+        self._check: Task[None] | None = None
+
+    async def prepare(self) -> None:
+        """Close the broken connections before any query that the caller makes later."""
+        if not _is_in_use():
+            return
+        import asyncio  # slow to import
+
+        if self._check is None or self._check.done():
+            # The thread takes calls in order, so a job need not wait for it while it is busy.
+            self._check = asyncio.create_task(self._close_broken())
+            await asyncio.wait([self._check], timeout=MAX_CHECK_SECONDS)
+        else:
+            await asyncio.sleep(0)  # that task may have yet to pass its call to the thread
+
+    async def _close_broken(self) -> None:
+        with suppress_errors(RuntimeError):  # the thread has ended
+            await import_module("asgiref.sync").sync_to_async(_close_broken)()
+
+
+def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
+    """Return a check of whether the open `atomic` block will discard the writes that follow.
+
+    Django does that in silence after an error, and sets the same flag for `set_rollback`.
+    An effect or a tool that writes in the block fails, unless the block belongs to a `TestCase`.
+    """
+    depth, has_writes = len(wrapper.savepoint_ids), False
+    outer_calls = enclosing_calls.get()  # which run the worker itself
+    is_test = all(getattr(block, "_from_testcase", False) for block in wrapper.atomic_blocks)
+
+    def execute(call: Callable[..., object], statement: object, *arguments: object) -> object:
+        nonlocal has_writes
+        result = call(statement, *arguments)
+        if not str(statement).lstrip("( \t\r\n").upper().startswith(NOT_WRITES):
+            has_writes = True
+            if not is_test and re.search(CHANGES_ROWS, str(statement)):
+                for each in {*enclosing_calls.get()} - {*outer_calls}:
+                    each.refuse_uncommitted_writes()
+        return result
+
+    def set_rollback(rollback: bool) -> None:
+        nonlocal has_writes
+        nested = wrapper.savepoint_ids[depth:]  # after an error, a block gets no savepoint
+        if rollback and not any(savepoint or wrapper.needs_rollback for savepoint in nested):
+            has_writes = False
+        type(wrapper).set_rollback(wrapper, rollback)
+
+    def check() -> Exception | None:
+        wrapper.execute_wrappers.remove(execute)
+        del wrapper.set_rollback
+        status = getattr(getattr(wrapper.connection, "info", None), "transaction_status", None)
+        has_failed = wrapper.needs_rollback or status == LIBPQ_IN_ERROR
+        return RuntimeError(CANNOT_COMMIT) if has_writes and has_failed else None
+
+    wrapper.execute_wrappers.append(execute)
+    wrapper.set_rollback = set_rollback
+    return check
+
+
+def _close_broken() -> None:
+    """Close the calling thread's connections that no longer work."""
+
+    def close_if_broken(wrapper: Any) -> None:
+        # Without autocommit, the test would begin a transaction.
+        if (wrapper.autocommit or wrapper.errors_occurred) and not wrapper.is_usable():
+            wrapper.close()
+
+    _for_each_open(close_if_broken)
+
+
+def close_all() -> None:
+    """Close the calling thread's connections, because the thread is ending."""
+    _for_each_open(lambda wrapper: wrapper.close())
+
+
+def _for_each_open(action: Callable[[Any], object]) -> None:
+    for wrapper in list_wrappers():
+        with suppress_errors(Exception):  # closing a broken connection can fail, but still drops it
+            if wrapper.connection:
+                action(wrapper)
+
+
+def list_wrappers() -> list[Any]:
+    """Return the connections that the calling thread has used, whether they are open or not."""
+    if _is_in_use():
+        with suppress_errors(Exception):  # Django is still being imported, or is older than 4.1
+            return list(sys.modules["django.db"].connections.all(initialized_only=True))
+    return []

@@ -1,0 +1,74 @@
+"""What an executor reports when a handler or command has ended."""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from leasekit.errors import EffectResultUnavailable, GiveUp, Retry, is_final
+from leasekit.holds.cancellation import is_limit_error
+from leasekit.records.events.exceptions import describe_exception, walk_exceptions
+from leasekit.records.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
+from leasekit.records.jobs.lock_waits import Blockage, find_blockage
+from leasekit.records.jobs.outcomes import JobResult, Verdict, VerdictKind
+
+
+class HandlerExit(NamedTuple):
+    """How a handler ended."""
+
+    verdict: Verdict  # the attempt's, unless the handler had timed out or was told to stop
+    error: BaseException | None = None  # after a failure, its traceback is logged and stored
+    stops_worker: bool = False  # whether the worker raises `error`
+
+
+def returned(result: JobResult) -> HandlerExit:
+    """Describe a success."""
+    return HandlerExit(Verdict(VerdictKind.SUCCEEDED, "", result))
+
+
+def failed(
+    reason: str, error: BaseException | None = None, *, stops_worker: bool = False
+) -> HandlerExit:
+    """Describe a failure."""
+    return HandlerExit(Verdict(VerdictKind.FAILED, reason), error, stops_worker)
+
+
+def refused(reason: str, error: BaseException | None = None) -> HandlerExit:
+    """Describe work that has run, but cannot count as a success."""
+    reason += "; the job has run, so check what it has done before you retry it"
+    return HandlerExit(Verdict(VerdictKind.GAVE_UP, reason), error)
+
+
+def stopped(error: BaseException | None = None) -> HandlerExit:
+    """Describe a handler that ended because its worker is stopping, or must stop with `error`."""
+    reason = f"{STOPPED_DETAIL}: {error}" if isinstance(error, Exception) else STOPPED_DETAIL
+    return HandlerExit(Verdict(VerdictKind.STOPPED, reason), error, stops_worker=error is not None)
+
+
+def blocked(blockage: Blockage, error: BaseException | None = None) -> HandlerExit:
+    """Describe a handler that did not get a lock in the application's database."""
+    kind = VerdictKind.LOCKED if blockage.may_be_own else VerdictKind.BLOCKED
+    return HandlerExit(Verdict(kind, blockage.detail), error)
+
+
+def raised(error: Exception) -> HandlerExit:
+    """Describe a handler that raised an ordinary exception, `Retry` or `GiveUp`."""
+    kind, summary, delay_ms = VerdictKind.FAILED, "", 0
+    if isinstance(error, Retry):
+        kind, delay_ms = VerdictKind.POSTPONED, math.ceil(error.after * 1000)
+        summary = f"{POSTPONED_DETAIL} {format_seconds(error.after)}"
+        summary += f": {error.reason}" if error.reason else ""
+    elif isinstance(error, GiveUp):
+        kind, summary = VerdictKind.GAVE_UP, str(error) or "the handler gave up"
+    elif isinstance(error, EffectResultUnavailable):
+        kind = VerdictKind.LACKS_RESULT
+    elif any(map(is_final, walk_exceptions(error, includes_caught=False))):
+        return refused(describe_exception(error), error)
+    elif blockage := find_blockage(error):
+        return blocked(blockage, error)
+    elif is_limit_error(error):  # its message says so
+        summary = str(error)
+    verdict = Verdict(kind, describe_exception(error, summary), delay_ms=delay_ms)
+    # A traceback says nothing about a decision that no exception led to.
+    is_plain = isinstance(error, GiveUp) and not (error.__cause__ or error.__context__)
+    return HandlerExit(verdict, None if is_plain else error)

@@ -1,0 +1,1 @@
+"""What is stored: its tables, its pure transitions and their transactions."""

@@ -1,0 +1,53 @@
+"""Delay a job that waits for a lock in the application's database, and report that wait."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from leasekit.backends.base import Parameters, Session
+from leasekit.backends.shared_session import SharedSession
+from leasekit.records.events.model import BLOCKED_DETAIL
+from leasekit.records.jobs import sql
+from leasekit.records.jobs.lock_waits import Blockage
+from leasekit.records.jobs.reasons import ReasonKind
+from leasekit.records.jobs.transitions import JobRecord
+from leasekit.util.text import storable_text
+
+MAX_WAITS: Final = 100  # for a lock that may be the job's own; their delays add up to 70 minutes
+MAX_DELAY_MS: Final = 60_000
+
+
+def describe_wait(number: int, detail: str) -> str:
+    """Return the reason of a job that is blocked for that many times in a row."""
+    return f"{BLOCKED_DETAIL} (wait {number}): {detail}"
+
+
+def delay_ms(number: int) -> int:
+    """Return the delay after that many waits: 1 s, 2 s, 3 s and so on."""
+    return min(number * 1000, MAX_DELAY_MS)
+
+
+class ReasonWriter:
+    """Keeps the reason of a running job up to date, for `leases status --check`."""
+
+    def __init__(self, claimed: JobRecord, session: SharedSession) -> None:
+        self._claimed = claimed
+        self._session = session
+        self._is_blocked = claimed.reason.kind is ReasonKind.BLOCKED
+
+    def report(self, blockage: Blockage | None) -> None:
+        """Store a change in the background, because the caller's transaction is open."""
+        if self._is_blocked != (blockage is not None):
+            self._is_blocked = blockage is not None
+            self._session.submit(partial(self._store, blockage))
+
+    def _store(self, blockage: Blockage | None, session: Session) -> None:
+        number = self._claimed.reason.lock_waits
+        reason = None if number else self._claimed.reason.text  # the attempt still knows the number
+        if blockage:
+            reason = describe_wait(number + 1, storable_text(blockage.detail))
+        attempt: Parameters = {"name": self._claimed.name, "epoch": self._claimed.epoch}
+        with session.transaction() as transaction:
+            reason = reason and transaction.make_storable(reason)
+            transaction.execute(sql.SET_REASON, {**attempt, "reason": reason})

@@ -1,0 +1,54 @@
+"""Tell a queue attempt that it waits for a lock of the application, or has failed to get it."""
+
+from __future__ import annotations
+
+import sqlite3
+import time
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from leasekit.records.events.exceptions import walk_exceptions
+from leases import scoped
+
+MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
+BLOCKAGE_MARK: Final = "_leases_blockage"
+
+
+class Blockage(NamedTuple):
+    """Why the work did not get a lock in the application's database."""
+
+    detail: str  # names the holder of the lock, and the remedy
+    may_be_own: bool  # whether the work itself could be that holder
+
+    def attach_to(self, error: Exception) -> None:
+        """Mark the driver's exception, whose type the caller relies on."""
+        setattr(error, BLOCKAGE_MARK, self)
+
+
+def find_blockage(error: BaseException | None) -> Blockage | None:
+    """Return the blockage of an exception, or of any that it has replaced or contains."""
+    marks = (vars(each).get(BLOCKAGE_MARK) for each in walk_exceptions(error))
+    return next((mark for mark in marks if isinstance(mark, Blockage)), None)
+
+
+def is_locked_file(error: BaseException | None) -> bool:
+    """Return whether SQLite has failed to get a lock that another connection has."""
+    return isinstance(error, sqlite3.OperationalError) and "database is locked" in str(error)
+
+
+class Waits(list[float]):
+    """When each call began that a database may be holding up. Any thread can use it."""
+
+    @scoped
+    def waiting(self) -> Iterator[None]:
+        """Mark a block that only calls the database, or sleeps before it tries again."""
+        started = time.monotonic()
+        self.append(started)
+        try:
+            yield
+        finally:
+            self.remove(started)
+
+    def is_waiting(self) -> bool:
+        """Return whether any such block has lasted too long for a call that is not held up."""
+        return any(time.monotonic() - each >= MIN_WAIT_SECONDS for each in self.copy())

@@ -1,0 +1,67 @@
+"""The rules that all ways of adding jobs share."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable
+from datetime import timedelta
+from typing import Final, NamedTuple
+
+from leasekit.backends.base import Row
+from leasekit.errors import MAX_DELAY_SECONDS, JobConflict, TransactionConflict
+from leasekit.records.jobs import values
+from leasekit.records.jobs.names import check_job_name, check_queue_name
+from leases import to_seconds
+
+MAX_PRIORITY: Final = 2**31 - 1
+
+
+class JobOptions(NamedTuple):
+    """The validated options of `add`."""
+
+    queue: str
+    priority: int
+    delay_ms: int
+    payload: str | None  # as `values.encode` returns it
+
+
+def check_new_jobs(
+    names: Collection[str], payload: object, queue: str, delay: float | timedelta, priority: int
+) -> JobOptions:
+    """Validate the arguments of `leasekit.add`, which describes them."""
+    try:
+        for name in names:
+            check_job_name(name)
+    except TypeError as error:
+        raise TypeError(f"{error}; pass a job's input as payload=") from None
+    check_queue_name(queue)
+    if type(priority) is bool or not isinstance(priority, int):
+        raise TypeError(f"priority must be an int, not {type(priority).__name__}")
+    if not -MAX_PRIORITY - 1 <= priority <= MAX_PRIORITY:
+        raise ValueError(f"priority must be from {-MAX_PRIORITY - 1} to {MAX_PRIORITY}")
+    delay_seconds = to_seconds("delay", delay)
+    if delay_seconds > MAX_DELAY_SECONDS:
+        raise ValueError("delay must not be longer than 100 years")
+    if not names and payload is not None:
+        raise ValueError(
+            "add() got a payload but no name; name the job, as in add('mail/42', payload=...), or "
+            "pass a batch that can be empty to add_many"
+        )
+    delay_ms = math.ceil(delay_seconds * 1000)
+    return JobOptions(
+        queue, int(priority), delay_ms, values.encode("payload", payload, is_payload=True)
+    )
+
+
+def refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:
+    """Examine the rows of LIST_DIFFERING_JOBS after an insert that skipped some names.
+
+    Raise JobConflict if an existing job differs, or TransactionConflict if a name has no job.
+    """
+    for name, queue, payload, new_payload in rows:
+        if queue is None:
+            raise TransactionConflict
+        if queue != options.queue:
+            raise JobConflict(name, f"in queue {queue!r}")
+        if not values.is_same_value(payload, new_payload):
+            raise JobConflict(name, "with a different payload")

@@ -1,0 +1,140 @@
+"""Convert between a `JobRecord` and its rows in the queue table, the lease table and the sink."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import chain
+from typing import Any, Final, TypeVar
+
+from leasekit.backends import retry
+from leasekit.backends.base import Query, Row, Session, Transaction, Values
+from leasekit.records.events.model import ENDING_KINDS, NewEvent
+from leasekit.records.events.recorder import Recorder
+from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs.outcomes import NO_RESULT, JobResult
+from leasekit.records.jobs.reasons import decode_reason
+from leasekit.records.jobs.transitions import AttemptState, JobRecord
+from leasekit.records.leases import statements
+from leases import LeaseRow, SinkRow
+
+_ATTEMPT_STATES: Final = {None: AttemptState.ENDED, schema.UNCOUNTED_OWNER: AttemptState.UNCOUNTED}
+_JOB_QUERIES: Final = [f"{{frequent}} {each}" for each in (sql.LOCK_JOB, sql.GET_LEASE_AND_SINK)]
+
+_Result = TypeVar("_Result")
+
+
+def transact(
+    session: Session, queries: list[Query], apply: Callable[[Transaction], _Result]
+) -> _Result:
+    """Like `retry.transact`, but check the queue's version, which can change at any time."""
+
+    def check_and_apply(transaction: Transaction) -> _Result:
+        ((version,),) = transaction.results.pop()
+        schema.check_version(version)
+        return apply(transaction)
+
+    return retry.transact(session, [*queries, (schema.GET_VERSION, {})], check_and_apply)
+
+
+def job_queries(name: str) -> list[Query]:
+    """Return the queries that lock a job's row, and then read its lease, sink row and intents."""
+    return [(template, {"name": name}) for template in _JOB_QUERIES]
+
+
+def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
+    """Parse the results of `job_queries` for each name. One that is not a job yields None."""
+    pairs = zip(results[::2], results[1::2], strict=True)
+    return [parse_job(chain(*job, *others))[0] if job else None for job, others in pairs]
+
+
+def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
+    """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
+    name, state, due, attempts, epoch, owner, place, reason, ready_at, *rest = row
+    lease, sink, (open_intent, *rest) = parse_lease_and_sink(name, rest)
+    job = JobRecord(
+        name,
+        state,
+        due,
+        attempts,
+        epoch,
+        _ATTEMPT_STATES.get(owner, AttemptState.COUNTED),
+        owner or None,
+        place,
+        decode_reason(reason),
+        lease,
+        sink,
+        ready_at,
+        open_intent,
+    )
+    return job, rest
+
+
+def parse_lease_and_sink(name: str, row: Iterable[Any]) -> tuple[LeaseRow, SinkRow, list[Any]]:
+    """Parse that part of the columns, which are NULL for a missing row. Also return the rest."""
+    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value, *rest = row
+    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
+    return lease, SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value), rest
+
+
+def stored_owner(job: JobRecord) -> str | None:
+    """Return the column `owner`, which encodes the state of the latest attempt."""
+    return schema.UNCOUNTED_OWNER if job.attempt is AttemptState.UNCOUNTED else job.worker
+
+
+class Changes:
+    """Collects compare-and-swap updates, so that each statement runs once for a batch of jobs."""
+
+    def __init__(self, transaction: Transaction, recorder: Recorder) -> None:
+        self.now = transaction.now
+        self._transaction = transaction
+        self._recorder = recorder
+        self._endings: list[NewEvent] = []  # that an earlier commit may have recorded
+        self._events: list[NewEvent] = []
+        self._jobs: list[Values] = []
+        self._attempts: list[Values] = []
+        self._unchanged: list[Values] = []
+        self._sinks: list[tuple[SinkRow, SinkRow]] = []
+        self._leases: list[tuple[LeaseRow, LeaseRow]] = []
+
+    def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
+        """Update the rows that differ, provided that the job and its lease still match `old`.
+
+        Only the update that completes a job has a result. No later update changes that row.
+        """
+        if new == old:
+            return
+        reason = new.reason.text and self._transaction.make_storable(new.reason.text)
+        attempt = new.attempts, new.epoch, stored_owner(new), new.staging_dir, reason
+        expected = old.name, old.state, old.epoch, old.attempts
+        indexed = new.state, new.due, new.ready_at
+        if indexed == (old.state, old.due, old.ready_at):
+            self._attempts.append(attempt + expected)
+        else:
+            self._jobs.append(indexed + result + attempt + expected)
+        # Replacing the lease compares it, and a completion also compares the intents.
+        if new.lease == old.lease or new.state in ("given up", "unknown"):
+            self._unchanged.append(
+                (old.name, old.lease.epoch, old.lease.deadline, int(old.open_intent))
+            )
+        self._sinks.append((old.sink, new.sink))
+        self._leases.append((old.lease, new.lease))
+
+    def add_events(self, events: Iterable[NewEvent], *, may_repeat: bool = False) -> None:
+        """Record events. With `may_repeat`, skip the end of an attempt that already has one."""
+        for event in events:
+            is_checked = may_repeat and event.kind in ENDING_KINDS
+            (self._endings if is_checked else self._events).append(event)
+
+    def save(self) -> None:
+        """Add the updates to the transaction, which fails if any row has changed."""
+        for update, rows in (
+            (sql.UPDATE_JOB, self._jobs),
+            (sql.UPDATE_ATTEMPT, self._attempts),
+            (sql.REQUIRE_UNCHANGED, self._unchanged),
+        ):
+            if rows:
+                self._transaction.update_rows(update, rows)
+        statements.save(self._transaction, self._leases, self._sinks, statements.SWAP_JOB_LEASE)
+        for event in self._endings:
+            self._recorder.add_ending(self._transaction, event)
+        self._recorder.add(self._transaction, self._events)

@@ -1,0 +1,428 @@
+"""The queue's transactions: read jobs, apply pure transitions, and save the results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import cache, partial, reduce
+from typing import NamedTuple
+
+from leasekit.backends.base import (
+    BulkChange,
+    Parameters,
+    Query,
+    Row,
+    Session,
+    Transaction,
+    clock,
+    worker_id,
+)
+from leasekit.errors import EffectResultUnavailable, TransactionConflict
+from leasekit.records.events.logger import log_event
+from leasekit.records.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
+from leasekit.records.events.recorder import recorder_for
+from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs.admission import Admission
+from leasekit.records.jobs.claims import (
+    ADMIT_ALL,
+    Claim,
+    ClaimRequest,
+    Search,
+    SearchAction,
+    claim_batch,
+    find_refused,
+    take_turns,
+    with_long_payloads,
+)
+from leasekit.records.jobs.endings import NO_EVIDENCE, Decision, Ending, Evidence, decide
+from leasekit.records.jobs.events import Describe, cancel_event
+from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
+from leasekit.records.jobs.outcomes import NO_RESULT, Verdict, VerdictKind
+from leasekit.records.jobs.rows import (
+    Changes,
+    job_queries,
+    join_jobs,
+    parse_lease_and_sink,
+    transact,
+)
+from leasekit.records.jobs.transitions import AttemptState, JobRecord, Transition
+from leasekit.records.leases import grants, rules, statements
+from leases import LARGEST, LeaseRow
+
+
+class JobUpdate(NamedTuple):
+    """The result of `JobStore.update`."""
+
+    job: JobRecord | None  # as it is stored now; None if the name is not a job
+    events: Sequence[NewEvent]
+
+
+class QueueStep(NamedTuple):
+    """The result of `JobStore.complete_and_claim`."""
+
+    decisions: Sequence[Decision]  # one for each ending
+    claims: Sequence[Claim] = ()
+    given_up: Sequence[JobRecord] = ()  # had no attempts left; some may be in the state unknown
+    has_more: bool = False  # whether the next call may find jobs that this one did not reach
+    search: Search = Search()  # where that call continues
+
+
+class QueueState(NamedTuple):
+    """The result of `JobStore.poll`."""
+
+    has_claimable_job: bool  # one that is due, admitted and not held
+    is_drained: bool  # whether no job is waiting or running; False unless that was checked
+
+
+class JobStore:
+    """One thread's access to the queue. The store creates or migrates it.
+
+    Methods repeat a transaction after a conflict with another worker. They leave outages to the
+    caller's retry policy.
+
+    Attributes:
+        pending: The latest step, from just before its commit until the caller takes over its claims
+            by clearing this attribute. It survives a lost reply or an interrupt.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.pending: QueueStep | None = None
+        self._search = Search()
+        schema.migrate_once(session)
+        self._recorder = recorder_for(session)
+
+    def close(self) -> None:
+        """Close the session."""
+        self.session.close()
+
+    def complete_and_claim(self, endings: Sequence[Ending], request: ClaimRequest) -> QueueStep:
+        """Record how attempts ended, and claim the next free jobs.
+
+        Both happen in one transaction, so that a whole batch costs one commit. An attempt that was
+        superseded does not affect the others. The call can be repeated after an error.
+        """
+        if recovered := self._recover_pending():
+            return recovered._replace(decisions=self.complete(endings), has_more=True)
+        step = self._commit_step(endings, request)
+        self._search = step.search
+        return step
+
+    def _commit_step(self, endings: Sequence[Ending], request: ClaimRequest) -> QueueStep:
+        if narrowed := self._make_room(request):
+            request = request._replace(admission=narrowed)
+        # Otherwise the query hides no job, so that `claim_batch` sees the first that has to wait.
+        lock_next = self._next_jobs(sql.LOCK_NEXT_JOBS, request, narrowed or ADMIT_ALL)
+        started_ms = clock()
+
+        # Usually the jobs' rows are as the claims left them, so try without reading them again.
+        if all(map(_is_plain_success, endings)):
+            try:
+                with self.session.transaction(*lock_next) as transaction:
+                    jobs = [ending.claimed for ending in endings]
+                    return self._step(transaction, endings, jobs, request, started_ms)
+            except TransactionConflict:
+                pass
+
+        def apply(transaction: Transaction) -> QueueStep:
+            jobs = join_jobs(transaction.results[len(lock_next) :])
+            return self._step(transaction, endings, jobs, request, started_ms)
+
+        return transact(self.session, [*lock_next, *_queries_for(endings)], apply)
+
+    def _next_jobs(self, template: str, request: ClaimRequest, admission: Admission) -> list[Query]:
+        """Return a query for each queue, which finds its next jobs that `admission` admits."""
+        search = self._search
+        parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **admission._asdict()}
+        template = _with_count(template, request.slots + search.skipped_count)
+        return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
+
+    def _make_room(self, request: ClaimRequest) -> Admission | None:
+        """If the first job of a queue has to wait, return the admission for the jobs behind it."""
+        if request.admission.admits_all():
+            return None
+        queries = self._next_jobs(sql.LIST_NEXT_JOBS, request._replace(slots=1), ADMIT_ALL)
+        refused = [
+            job for each in queries if (job := find_refused(request, self.session.read(each)))
+        ]
+        if not refused:
+            return None
+        self._search = self._search._replace(refused=frozenset(job.name for job in refused))
+        return reduce(Admission.beside, refused, request.admission)
+
+    def _step(
+        self,
+        transaction: Transaction,
+        endings: Sequence[Ending],
+        jobs: Sequence[JobRecord | None],
+        request: ClaimRequest,
+        started_ms: int,
+    ) -> QueueStep:
+        """Apply the endings to `jobs`, and claim from those that the first queries have locked."""
+        self.pending = None  # from a transaction that ended in a conflict
+        found = transaction.results[: len(request.queues)]
+        candidates = take_turns(request, found, self._search.refused)
+        changes = Changes(transaction, self._recorder)
+        decisions = _decide_all(transaction, changes, endings, jobs)
+
+        search, free_jobs = self._search, [each.job for each in candidates]
+        postponed = search.postpone(free_jobs, changes.now, has_standbys=transaction.has_standbys)
+        if postponed:
+            changes.save()
+            if postponed.action is SearchAction.PROMOTE:
+                for queue, _ in request.queues:
+                    transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": postponed.due_by})
+            return QueueStep(decisions, has_more=True, search=postponed)
+
+        claims, given_up, skipped_count = claim_batch(changes, candidates, request, started_ms)
+        claims = with_long_payloads(transaction, claims, candidates)
+        changes.save()
+        has_more = max(map(len, found)) == request.slots + search.skipped_count
+        has_more |= len(candidates) > len(claims) + len(given_up) + skipped_count
+        search = Search(skipped_count=skipped_count, refused=search.refused)
+        self.pending = QueueStep(decisions, claims, given_up, has_more, search)
+        return self.pending
+
+    def _recover_pending(self) -> QueueStep | None:
+        """Return what the pending step committed although its call failed, by reading each job."""
+        if step := self.pending:
+            claims = [claim for claim in step.claims if self._is_stored(claim)]
+            given_up = [job for job in step.given_up if self.find(job.name) == job]
+            self.pending = QueueStep((), claims, given_up) if claims or given_up else None
+        return self.pending
+
+    def _is_stored(self, claim: Claim) -> bool:
+        # Compare the deadline too. After a rollback, another worker in this process can claim the
+        # job with the same owner name and epoch.
+        job = self.find(claim.job.name)
+        return job is not None and job.lease == claim.job.lease
+
+    def requeue_pending_claims(self) -> Sequence[JobRecord]:
+        """Undo the pending step's claims if it was committed, and return the jobs it gave up."""
+        step = self._recover_pending() or QueueStep(())
+        verdict = Verdict(VerdictKind.STOPPED, NOT_STARTED_DETAIL)
+        self.complete([Ending(claim.job, claim.lease, verdict, LARGEST) for claim in step.claims])
+        self.pending = None
+        return step.given_up
+
+    def complete(self, endings: Sequence[Ending]) -> list[Decision]:
+        """Record how attempts ended, without claiming other jobs. The call is idempotent."""
+
+        def apply(transaction: Transaction) -> list[Decision]:
+            changes = Changes(transaction, self._recorder)
+            decisions = _decide_all(transaction, changes, endings, join_jobs(transaction.results))
+            changes.save()
+            return decisions
+
+        return transact(self.session, _queries_for(endings), apply) if endings else []
+
+    def update(
+        self,
+        name: str,
+        transition: Transition,
+        describe: Describe | None = None,
+        *,
+        only_if: Callable[[JobRecord], bool] | None = None,
+        if_open: str = "",
+    ) -> JobUpdate:
+        """Apply a transition, and record the events that `describe` returns for it.
+
+        Do nothing if `only_if` rejects the stored job. The statement `if_open` runs in the same
+        transaction, if the job is open afterwards.
+        """
+
+        def apply(transaction: Transaction) -> JobUpdate:
+            (old,) = join_jobs(transaction.results)
+            if old is None or (only_if and not only_if(old)):
+                return JobUpdate(old, [])
+            new = transition(old, transaction.now)
+            events = describe(old, new) if describe else []
+            changes = Changes(transaction, self._recorder)
+            changes.replace_job(old, new)
+            changes.add_events(events)
+            changes.save()
+            if if_open and new.is_open():
+                transaction.execute(if_open, {"name": name})
+            return JobUpdate(new, events)
+
+        return transact(self.session, job_queries(name), apply)
+
+    def find(self, name: str) -> JobRecord | None:
+        """Return a job, after waiting for any transaction that is changing it."""
+        return self.update(name, lambda job, now: job).job
+
+    def revoke_lease(self, name: str) -> LeaseRow | None:
+        """Fence off the holder of a name that is not a job. Return the stored lease row, if any."""
+
+        def apply(transaction: Transaction) -> tuple[LeaseRow | None, NewEvent | None]:
+            (job,) = join_jobs(transaction.results)  # it may have been added in the meantime
+            _, (columns,) = transaction.results
+            lease, sink, _ = parse_lease_and_sink(name, columns)
+            if not lease.epoch or (job and job.attempt is not AttemptState.ENDED):
+                return None, None
+            # An expired lease is revoked too, because its holder may only be paused.
+            if lease.result is not None or lease.deadline == 0:
+                return lease, None
+            new_lease, new_sink = rules.revoke(lease, sink)
+            statements.save(transaction, [(lease, new_lease)], [(sink, new_sink)])
+            event = cancel_event(lease)
+            self._recorder.add(transaction, [event])
+            return new_lease, event
+
+        stored, event = transact(self.session, job_queries(name), apply)
+        if event:
+            log_event(event)
+        return stored
+
+    def add(
+        self, names: Sequence[str], options: JobOptions, payloads: Sequence[str | None] = ()
+    ) -> int:
+        """Add jobs, and return how many are new. Raise JobConflict if an existing one differs.
+
+        `payloads` has one for each name, unless they share that of `options`.
+        """
+        check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
+        change = BulkChange(names, [sql.ADD], options._asdict(), check, sql.ADD_NUMBERED, payloads)
+        try:
+            (count,) = self.session.execute_for_names(change)
+        except TransactionConflict:
+            schema.read_version(self.session)  # a later release may have migrated the queue
+            raise
+        return count
+
+    def forget(self, names: Sequence[str], deadlines_ms: tuple[int, int] | None = None) -> int:
+        """Remove the records of the finished names, and return their number.
+
+        With `deadlines_ms`, select only completed names whose lease deadline is in that range.
+        """
+        schema.read_version(self.session)  # these statements do not check it
+        forgotten = list(names)
+
+        def select_forgotten(rows: Iterable[Row]) -> None:
+            forgotten[:] = (name for (name,) in rows)
+
+        worker = worker_id()
+        steps = [sql.MARK_COMPLETED_IN_RANGE if deadlines_ms else sql.MARK_FINISHED, *sql.FORGET]
+        if self._recorder.is_enabled:
+            steps.append(sql.RECORD_FORGOTTEN)
+        earliest, latest = deadlines_ms or (None, None)
+        parameters: Parameters = {
+            "generation": schema.random_id(),
+            "worker": worker,
+            "earliest": earliest,
+            "latest": latest,
+        }
+        check = sql.LIST_FORGOTTEN, select_forgotten
+        self.session.execute_for_names(BulkChange(names, steps, parameters, check))
+        for name in forgotten:
+            log_event(NewEvent(name, NO_EPOCH, worker, "forgotten"))
+        return len(forgotten)
+
+    def reset(self) -> None:
+        """Forget every name, even if it is unfinished or held."""
+        parameters = {"generation": schema.random_id(), "worker": worker_id()}
+
+        def apply(transaction: Transaction) -> None:
+            for statement in sql.RESET:
+                transaction.execute(statement, parameters)
+            if self._recorder.is_enabled:
+                transaction.execute(sql.RECORD_RESET, parameters)
+
+        transact(self.session, [], apply)
+
+    def poll(self, request: ClaimRequest, *, checks_drained: bool = False) -> QueueState:
+        """Look at all the queues with one statement, which takes no write lock."""
+        names = {f"queue{turn}": queue for turn, (queue, _) in enumerate(request.queues)}
+        queues = ", ".join(f"({{{name}}})" for name in names)
+
+        def select(*columns: str, **parameters: int) -> Row:
+            template = sql.POLL.format(columns=", ".join(columns), queues=queues)
+            (row,) = self.session.poll(
+                (template, {**names, **parameters, "grace_ms": request.grace_ms})
+            )
+            return row
+
+        has_claimable, has_open = select(
+            sql.HAS_CLAIMABLE_JOB, sql.HAS_OPEN_JOB if checks_drained else "1"
+        )
+        if has_claimable and (admission := self._make_room(request)):
+            (has_claimable,) = select(sql.HAS_ADMITTED_JOB, **admission._asdict())
+        return QueueState(bool(has_claimable), is_drained=not has_open)
+
+    def count_open_jobs(self, queue: str) -> int:
+        """Return the number of jobs that are waiting or running."""
+        return int(self._select(sql.COUNT_OPEN_JOBS, queue=queue)[0][0])
+
+    def has_jobs_under(self, directory: str) -> bool:
+        """Return whether any job's name is a path inside `directory`."""
+        prefix = directory.rstrip("/")
+        # "0" is the character after "/".
+        return bool(self._select(sql.HAS_NAME_BETWEEN, low=f"{prefix}/", high=f"{prefix}0"))
+
+    def list_given_up(self, queue: str | None) -> list[str]:
+        """Return the names of the jobs that were given up, in one queue or in all."""
+        return self._list_remaining(sql.LIST_GIVEN_UP, queue=queue)
+
+    def list_completed(self, earliest_ms: int, latest_ms: int, *, after: str) -> list[str]:
+        """Return the next page of completed names whose lease deadline is in a range."""
+        return self._list_remaining(
+            sql.LIST_COMPLETED_PAGE, earliest=earliest_ms, latest=latest_ms, after=after
+        )
+
+    def _list_remaining(self, template: str, **parameters: str | int | None) -> list[str]:
+        """List the names that a call has yet to change. An empty list acknowledges that call."""
+        (rows,) = self.session.read_replicated((template, parameters)).results
+        return [name for (name,) in rows]
+
+    def _select(self, template: str, **parameters: str | int | None) -> list[Row]:
+        return self.session.read((template, parameters)).results[0]
+
+
+@cache
+def _with_count(template: str, count: int) -> str:
+    """With the limit as a parameter, a server could not reuse its plan."""
+    return template.replace("{count}", str(count))
+
+
+def _is_plain_success(ending: Ending) -> bool:
+    """Return whether an ending completes its job, if that is still as the claim stored it."""
+    job = ending.claimed
+    is_success = ending.verdict.kind is VerdictKind.SUCCEEDED
+    return is_success and job.is_held_by(ending.lease) and not job.open_intent
+
+
+def _queries_for(endings: Sequence[Ending]) -> list[Query]:
+    return [query for ending in endings for query in job_queries(ending.claimed.name)]
+
+
+def _decide_all(
+    transaction: Transaction,
+    changes: Changes,
+    endings: Sequence[Ending],
+    jobs: Sequence[JobRecord | None],
+) -> list[Decision]:
+    """Apply each ending to its job, which is None if it was forgotten."""
+    decisions = []
+    for ending, old in zip(endings, jobs, strict=True):
+        decision = decide(old, transaction.now, ending, _read_evidence(transaction, ending, old))
+        new, events, verdict, _ = decision
+        if old and new:
+            changes.replace_job(old, new, verdict.result if verdict else NO_RESULT)
+        changes.add_events(events, may_repeat=verdict is None or new is old)
+        decisions.append(decision)
+    return decisions
+
+
+def _read_evidence(transaction: Transaction, ending: Ending, job: JobRecord | None) -> Evidence:
+    evidence, kind = NO_EVIDENCE, ending.verdict.kind
+    if kind is VerdictKind.LACKS_RESULT:
+        for row in transaction.select((sql.GET_MISSING_RESULT, {"name": ending.claimed.name}), 0):
+            evidence = evidence._replace(missing_result=str(EffectResultUnavailable(*row)))
+    if ending.output_lease and kind is not VerdictKind.SUCCEEDED:
+        resource = ending.output_lease.resource
+        for row in transaction.select((grants.GET_LEASE, {"name": resource}), 0):
+            evidence = evidence._replace(output_lease=LeaseRow(resource, *row))
+    if job and job.open_intent and ending.has_returned:
+        attempt: Parameters = {"name": job.name, "epoch": ending.claimed.epoch}
+        earlier = transaction.select((sql.HAS_EARLIER_INTENT, attempt), 0)
+        evidence = evidence._replace(has_earlier_intent=bool(earlier))
+    return evidence

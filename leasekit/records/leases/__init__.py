@@ -1,0 +1,1 @@
+"""The rules of leases and fences, and the statements that store their decisions."""

@@ -1,0 +1,187 @@
+"""A step's stored row, and the call that asks for it."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+from leasekit.records.events.model import NewEvent, StepKind
+from leasekit.records.jobs.outcomes import JobResult
+from leasekit.records.jobs.transitions import JobRecord
+from leasekit.records.steps.stored_format import (
+    UNKNOWN_BINDING,
+    Act,
+    Arguments,
+    Binding,
+    BoundStep,
+    ModelRequest,
+    Omitted,
+    Refusal,
+)
+from leases import LeaseRow, SinkRow
+
+OPERATOR_CALL_ID: Final = "operator"  # marks a result that `resolve` supplied
+OWED_ERROR: Final = (
+    "no result yet, and a retry can skip it, because the call or the node around it is recorded; "
+    "see `leases status NAME`"
+)
+
+
+class Caller(NamedTuple):
+    """The attempt at a job, or the hold, that uses effects."""
+
+    name: str
+    owner: str
+    epoch: int  # `held.epoch`
+    is_job: bool
+
+    def new_event(self, kind: StepKind, detail: str) -> NewEvent:
+        """Return an event of this attempt."""
+        return NewEvent(self.name, self.epoch, self.owner, kind, detail)
+
+
+class Call(NamedTuple):
+    """One use of `Held.effect`, a tool or `leases effect`."""
+
+    caller: Caller
+    step: str
+    key: str
+    id: str  # random; identifies the intent that this call commits
+    may_repeat: bool
+    arguments: Arguments | None = None  # of a tool
+    is_owed: bool = False  # whether its intent is provisionally owed from the start
+    tick: int = 0  # orders one epoch's intents and replies
+    identity: str = ""  # tells a tool's call from equal ones
+    place: str = ""  # a digest of the call and the LangGraph task that enclose it
+    mark: str = ""  # see `turn_steps`
+    request: ModelRequest | None = None  # of a model's call
+    act: Act | None = None  # if later attempts must reach it
+    has_unplaced_acts: bool = False  # as in `Binding`; it is known once the function has ended
+
+
+class TypedResult(JobResult):
+    """A tool's result that is stored as JSON, but was returned as something else."""
+
+    type_name: str
+    omitted: Omitted
+
+
+class Effect(NamedTuple):
+    """A step's row in the effect table."""
+
+    key: str
+    state: Literal["open", "cleared", "done", "forgotten"]
+    attempt: int  # the number of intents so far
+    first_open_attempt: int  # below `attempt` if an earlier call is open too; above it if none is
+    may_repeat: bool
+    was_reported: bool  # whether a later holder has raised EffectUnknown for the intent
+    was_resolved: bool  # at any attempt
+    epoch: int  # of the caller that committed the intent
+    call_id: str  # of that call, or OPERATOR_CALL_ID
+    result_error: str | None = None  # why there is no result, even if the step is not done
+    result: str | None = None
+    binding: Binding | None = None  # of a tool
+
+    def list_differences(self, call: Call) -> list[str]:
+        """Return the parameters in which a tool's call differs from that of the latest intent."""
+        if call.arguments is None:
+            return []
+        return (self.binding or UNKNOWN_BINDING).list_differences(call.arguments)
+
+    def find_refusal(self, call: Call) -> Refusal | None:
+        """Return how a call like this one was refused, if other arguments have bound the step."""
+        if self.binding and call.arguments and self.list_differences(call):
+            return self.binding.find_refusal(call.arguments)
+        return None
+
+    def has_conflict(self, call: Call) -> bool:
+        """Return whether neither the step's outcome nor a refusal applies to `call`."""
+        is_accepted = self.binding is not None and self.binding.accepts_any
+        return bool(self.list_differences(call)) and not (is_accepted or self.find_refusal(call))
+
+    @property
+    def act(self) -> Act | None:
+        """The mark of the replay rule."""
+        return binding_of(self).act
+
+    def with_act(self, act: Act) -> Effect:
+        """Return the row with another such mark."""
+        return self._replace(binding=binding_of(self)._replace(act=act))
+
+    def with_unplaced_acts(self) -> Effect:
+        """Return the row with that field of its binding set."""
+        binding = self.binding and self.binding._replace(has_unplaced_acts=True)
+        return self._replace(binding=binding)
+
+    def as_resumable(self) -> Effect:
+        """Return the row of a step whose next call the replay rule must allow."""
+        return self.with_act(self.act._replace(may_resume=True)) if self.act else self
+
+    def as_bound_step(self) -> BoundStep:
+        """Return the step as `store.read_bound_steps` does."""
+        state = "cleared" if self.lacks_call() else self.state
+        return BoundStep(state, self.epoch, self.may_repeat, self.was_resolved, binding_of(self))
+
+    def has_open_call(self) -> bool:
+        """Return whether the step is open because a call may have taken effect."""
+        return self.state == "open" and self.first_open_attempt <= self.attempt
+
+    def lacks_call(self) -> bool:
+        """Return whether the step is open only because it is owed."""
+        return self.state == "open" and not self.has_open_call()
+
+    def is_provisional(self) -> bool:
+        """Return whether the step is owed only if its attempt does not say otherwise."""
+        return self.state == "open" and binding_of(self).is_provisional
+
+    def as_owed(self, *, is_provisional: bool) -> Effect:
+        """Return the row of an open step that keeps the work from finishing."""
+        binding = binding_of(self)._replace(is_owed=True, is_provisional=is_provisional)
+        error = OWED_ERROR if self.may_repeat else self.result_error
+        return self._replace(binding=binding, may_repeat=False, result_error=error)
+
+    def without_call(self) -> Effect:
+        """Return the row of an owed step once no call of it can have taken effect."""
+        return self._replace(
+            first_open_attempt=self.attempt + 1,
+            may_repeat=False,
+            was_reported=False,
+            result_error=OWED_ERROR,
+        )
+
+    def is_open_intent_of(self, call: Call) -> bool:
+        """Return whether `call` committed the latest intent, and that intent is still open."""
+        return self.has_open_call() and self.call_id == call.id
+
+    def is_supplied(self) -> bool:
+        """Return whether the step has a result that came from an operator."""
+        if self.state != "done" or self.result_error is not None:
+            return False
+        # Releases before 0.20.0 left no mark. A step that was resolved and then called again is
+        # past its first attempt.
+        is_unmarked_null = self.was_resolved and self.attempt == 1 and self.result is None
+        return self.call_id == OPERATOR_CALL_ID or bool(is_unmarked_null and not self.binding)
+
+    def with_result(self, result: JobResult) -> Effect:
+        """Return the row of the step once it is done."""
+        typed = (
+            (result.type_name, result.omitted) if isinstance(result, TypedResult) else (None, {})
+        )
+        binding = self.binding and self.binding.with_result_type(*typed)
+        return self._replace(
+            state="done", result=result.json, result_error=result.error, binding=binding
+        )
+
+
+class StepRecord(NamedTuple):
+    """What the database stores about a step and its name."""
+
+    effect: Effect | None  # None if the step was never started
+    lease: LeaseRow
+    sink: SinkRow
+    job: JobRecord | None  # None if the name is not a job
+    has_other_intent: bool  # whether another step's open call keeps the name from finishing
+
+
+def binding_of(effect: Effect | None) -> Binding:
+    """Return what the step is bound to, which is unknown for a new step."""
+    return (effect and effect.state != "forgotten" and effect.binding) or UNKNOWN_BINDING

@@ -1,0 +1,1 @@
+"""Helpers that know nothing of leases: threads, text, durations and the C library."""

@@ -1,1 +1,0 @@
-"""Tests of `leasekit.agent_replay`."""

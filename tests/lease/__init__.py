@@ -1,1 +1,0 @@
-"""Tests of renewing and losing a lease."""

@@ -1,0 +1,1 @@
+"""Model checks of the transitions of steps and attempts."""
