@@ -4,8 +4,6 @@ A package says by `py.typed` that it is typed; a single module can't, and needs 
 beside it (PEP 561). pyproject.toml alone can't give one file two places in a wheel.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

@@ -12,8 +12,6 @@ of their medians. Measurements whose requirements are missing are reported and s
 Timings do not affect the exit status. It is 1 if a transaction does not commit its row.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import statistics

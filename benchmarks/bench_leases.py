@@ -20,8 +20,6 @@ Timings do not affect the exit status. It is 1 if a call returns an incorrect re
 finds an outdated table.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -5,8 +5,6 @@
 The script needs Playwright, and Chromium on PATH or in $CHROMIUM.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import statistics

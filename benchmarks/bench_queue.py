@@ -36,8 +36,6 @@ Timings do not affect the exit status. It is 1 if a worker fails, if a job does 
 once or is not stored as done, or if the history does not have the expected events.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

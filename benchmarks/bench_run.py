@@ -7,8 +7,6 @@ quartiles in milliseconds, and the median as a multiple of the bare command's. T
 time of `leases run` minus the times of the bare command and of Python startup.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import statistics

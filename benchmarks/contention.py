@@ -1,7 +1,5 @@
 """Compare the library's retry loop with SQLite's busy handler under contention."""
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import sqlite3

@@ -1,7 +1,5 @@
 """The application's side of bench_fence.py: one connection for each supported driver."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager

@@ -1,7 +1,5 @@
 """Find and describe the machine and the storage that the benchmarks run on."""
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

@@ -1,7 +1,5 @@
 """Compare each library call with equivalent hand-written SQL."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing

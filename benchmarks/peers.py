@@ -1,7 +1,5 @@
 """Compare a claim and release with an uncontended cycle of other locks."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import tempfile

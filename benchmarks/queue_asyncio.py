@@ -1,7 +1,5 @@
 """One interface to the asyncio producers and workers of leasekit and pgqueuer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final

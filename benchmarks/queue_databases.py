@@ -1,7 +1,5 @@
 """Temporary SQLite and PostgreSQL databases for bench_queue.py."""
 
-from __future__ import annotations
-
 import itertools
 import sqlite3
 import tempfile

@@ -1,7 +1,5 @@
 """Measure what the history costs a worker, and whether a large history slows down a lookup."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -5,8 +5,6 @@ Each backend has one worker, whose handler prints its job's name. The latency la
 CPU usage is a percentage of one core, and excludes the PostgreSQL server.
 """
 
-from __future__ import annotations
-
 import ctypes
 import queue
 import random

@@ -1,7 +1,5 @@
 """Compare asyncio producers, busy workers and idle workers with those of pgqueuer."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

@@ -1,7 +1,5 @@
 """Measure what it costs to record a model's replies."""
 
-from __future__ import annotations
-
 import json
 import random
 from functools import partial

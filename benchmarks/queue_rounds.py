@@ -1,14 +1,10 @@
 """Settings, alternating rounds and reporting shared by the parts of bench_queue.py."""
 
-from __future__ import annotations
-
 import importlib.util
 import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import NamedTuple, TypeVar
-
-Result = TypeVar("Result")
+from typing import NamedTuple
 
 
 class QueueSettings(NamedTuple):
@@ -49,7 +45,7 @@ def skip_if_unavailable(description: str) -> Iterator[None]:
         print(f"skipped {description}: {error}", flush=True)
 
 
-def alternate(
+def alternate[Result](
     candidates: Mapping[str, Callable[[], Result]], rounds: int
 ) -> dict[str, list[Result]]:
     """Run each candidate once per round, so that background load affects all of them equally."""

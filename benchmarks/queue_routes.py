@@ -1,7 +1,5 @@
 """Reach a temporary PostgreSQL server directly, through PgBouncer, or over a slow network."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Fill a queue, drain it in worker processes, and verify that every job is done."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

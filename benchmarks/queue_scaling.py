@@ -1,7 +1,5 @@
 """Measure whether a large output folder, a large backlog or many effects slow down a worker."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -8,8 +8,6 @@ The handlers return a result, which huey stores in a second commit. `queue_throu
 jobs without one.
 """
 
-from __future__ import annotations
-
 import importlib
 import logging
 import time

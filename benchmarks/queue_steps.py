@@ -1,7 +1,5 @@
 """Compare an effect with a step of DBOS, and a fenced transaction with an unfenced one."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ The handlers return nothing, so huey commits only once per job. `queue_service` 
 a result. procrastinate opens its connection pool before timing starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final

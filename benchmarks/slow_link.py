@@ -3,8 +3,6 @@
 python3 -m benchmarks.slow_link PORT MILLISECONDS
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -1,7 +1,5 @@
 """Measure the effect of table size on call times, and the storage overhead per row."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import sqlite3

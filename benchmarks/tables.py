@@ -4,8 +4,6 @@ Each block of Markdown goes between a pair of `<!-- begin NAME -->` and `<!-- en
 The blocks depend only on a run's JSON, so they can be regenerated and checked without measuring.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Settings, timing and statistics shared by the parts of bench_leases.py."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable

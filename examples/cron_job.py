@@ -10,7 +10,7 @@ import argparse
 import shutil
 import signal
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 from leasekit import Done, LeaseLost, Taken, hold
@@ -46,7 +46,7 @@ def main() -> None:
 
     # Release the lease on SIGTERM, so that the next run need not wait for it to expire.
     signal.signal(signal.SIGTERM, lambda signum, _frame: sys.exit(128 + signum))
-    publish_report(directory, datetime.now(timezone.utc).date().isoformat())
+    publish_report(directory, datetime.now(UTC).date().isoformat())
 
 
 if __name__ == "__main__":

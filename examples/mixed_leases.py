@@ -9,8 +9,6 @@
 In a checkout, this works without installing the package. It requires psycopg.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from pathlib import Path

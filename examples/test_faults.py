@@ -10,8 +10,6 @@ workers compete for leases, and restore old backups. With --majority, they also 
 an etcd cluster. Other options are passed to unittest.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

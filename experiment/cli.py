@@ -3,8 +3,6 @@
 They run the model checker, explain its results, test other stores and build the web page.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from pathlib import Path

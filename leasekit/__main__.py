@@ -1,7 +1,5 @@
 """Entry point of the `leases` command. In a checkout, run it as `python3 -m leasekit`."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

@@ -4,25 +4,19 @@
 also derive from an exception of psycopg, which is optional.
 """
 
-from __future__ import annotations
-
-from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Final, TypeVar
+from datetime import UTC, datetime, timedelta
+from typing import Final
+lazy from pathlib import Path
 
 from leases import LeaseLost, LeasesError, to_seconds
-
-if TYPE_CHECKING:  # slow to import
-    from pathlib import Path
 
 MAX_DELAY_SECONDS: Final = 100 * 366 * 86400  # of a job
 CONFLICT_PREFIX: Final = "conflicting argument"  # lets `leases status` recognize a ToolConflict
 DEPARTURE_PREFIX: Final = "replay required"  # likewise, for a stop by the replay rule
 FINAL_ATTRIBUTE: Final = "_leases_is_final"  # of an exception
 
-_Error = TypeVar("_Error", bound=Exception)
 
-
-def mark_final(error: _Error) -> _Error:
+def mark_final[Error: Exception](error: Error) -> Error:
     """Mark an error about work that has already run, which a retry would only repeat."""
     vars(error)[FINAL_ATTRIBUTE] = True
     return error
@@ -64,7 +58,7 @@ class Closed(Taken):
     """
 
     def __init__(self, name: str, state: str) -> None:
-        super().__init__(name, "", datetime.max.replace(tzinfo=timezone.utc))
+        super().__init__(name, "", datetime.max.replace(tzinfo=UTC))
         self.state = state
 
     def __reduce__(self) -> tuple[object, ...]:

@@ -11,18 +11,14 @@ LangGraph is not a dependency of this package. Install it with `langgraph-checkp
 `langgraph-checkpoint-postgres`.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 from uuid import UUID
+
+lazy from langgraph.checkpoint.base import BaseCheckpointSaver
 
 from leasekit.agents.graphs.access import FencedAccess
 from leasekit.agents.graphs.checkpointer import new_checkpointer
 from leasekit.agents.graphs.turns import Turn, TurnContextManager
 from leasekit.holds.held import Held
-
-if TYPE_CHECKING:
-    from langgraph.checkpoint.base import BaseCheckpointSaver
 
 __all__ = ["Turn", "fenced", "turn"]
 

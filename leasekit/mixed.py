@@ -8,8 +8,6 @@ environment variables. Like `leasekit.etcd`, it provides the low-level API only.
 the sink never read each other's data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Render the help of the subcommands as Markdown, with what several of them share printed once."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections import Counter

@@ -1,7 +1,5 @@
 """Read the entries of the reference from Google-style docstrings, and reject incomplete ones."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterator
 
@@ -27,7 +25,7 @@ PUBLIC_SPELLINGS = {
     "_OMITTED": "...",
     "_Block": "AbstractContextManager[psycopg.Connection]",
     "_Duration": "timedelta",
-    "_Row": "LeaseRow | SinkRow",
+    "RowT": "LeaseRow | SinkRow",
     "HoldContextManager": "AbstractContextManager[Held]",
     "EditContextManager": "AbstractContextManager[HeldCopy]",
 }

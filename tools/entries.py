@@ -1,7 +1,5 @@
 """The entries of the API reference, and their Markdown."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Literal, NamedTuple

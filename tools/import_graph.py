@@ -1,7 +1,5 @@
 """Find the imports between a package's modules, and draw them."""
 
-from __future__ import annotations
-
 import ast
 from graphlib import TopologicalSorter
 from pathlib import Path

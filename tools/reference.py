@@ -3,8 +3,6 @@
 Run `python3 -m tools.reference` in the repository. It requires the package griffe.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

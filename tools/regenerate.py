@@ -5,8 +5,6 @@
 This writes results.json, the interactive demo, the picture and the tables in the documentation.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import sys

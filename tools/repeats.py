@@ -9,8 +9,6 @@ An entry repeats something in two ways:
 Attributes are never replaced, because a table of them defines a format.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -16,8 +16,6 @@ Exit status:
        was tested, or a lock recorded in the --check file was skipped
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import signal

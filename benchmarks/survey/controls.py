@@ -4,8 +4,6 @@ In each test, a correct lock and a broken lock must produce opposite results. Ot
 an adapter is faulty.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 EXPECTED: Final = {

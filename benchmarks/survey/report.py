@@ -6,8 +6,6 @@
 The keys and values in that file are stable identifiers. This module translates them for display.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -4,8 +4,6 @@ Each step waits for the result of the previous step instead of sleeping. To conf
 expired without touching it, a test waits for a second lock, acquired later, to become free.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -9,8 +9,6 @@ No worker is paused and no lock expires. Each test first runs a safe variant, in
 process reads the file or the database is closed before the fork.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial

@@ -4,8 +4,6 @@
 process also pauses or kills any threads that the library started.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import multiprocessing

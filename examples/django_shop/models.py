@@ -11,13 +11,13 @@ from .mail import send
 class Order(models.Model):
     """What a customer has bought."""
 
-    email: "models.EmailField[str, str]" = models.EmailField()
+    email: models.EmailField[str, str] = models.EmailField()
 
 
 class Invoice(models.Model):
     """The bill for an order."""
 
-    order: "models.ForeignKey[Order, Order]" = models.ForeignKey(Order, models.PROTECT)
+    order: models.ForeignKey[Order, Order] = models.ForeignKey(Order, models.PROTECT)
 
 
 def place_order(email: str) -> None:

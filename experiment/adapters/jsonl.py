@@ -3,8 +3,6 @@
 See docs/guides/custom-stores.md.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -3,8 +3,6 @@
 Child processes inherit COMMAND through the LEASES_PROCESS environment variable.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil
@@ -12,7 +10,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from experiment.adapters.jsonl import PROTOCOLS, RECENT_EXCHANGES, ProtocolClient, Skipped
 from experiment.adapters.stores import ram_disk
@@ -32,7 +30,6 @@ PROBE_ARGUMENTS: JsonObject = {
     "seq": 0,
     "lease": Lease("r", "A", 1, 10),
 }
-_Self = TypeVar("_Self", bound="RemoteTable")
 
 
 def command(text: str) -> str:
@@ -119,7 +116,7 @@ class RemoteTable:
         if not self.client.open_stores:
             self.client.close()
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__[Self: "RemoteTable"](self: Self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

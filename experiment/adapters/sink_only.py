@@ -3,8 +3,6 @@
 It is used when the external program does not implement `claim`.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`--store MODULE`: load a store and run the scenarios against it."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import os

@@ -1,7 +1,5 @@
 """Find the operations that a store lacks, and the parts of the experiment to skip as a result."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from types import ModuleType
 

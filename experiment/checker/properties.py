@@ -4,8 +4,6 @@ Each predicate returns True when its property is violated. Its docstring is prin
 description of that violation.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ is backed up once at any point and restored once at any later point. In the reco
 See docs/concepts/model-checker.md for the results and the limits of the model.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable
 from contextlib import closing, nullcontext

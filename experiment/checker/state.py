@@ -1,7 +1,5 @@
 """Immutable worker state, which lets the model checker compare and merge states."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from leases import Lease

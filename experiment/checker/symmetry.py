@@ -4,8 +4,6 @@ This is sound because all workers choose from the same programs and the store tr
 alike. `World.execute` verifies the second condition for every call.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Run the model checker for every strategy and restore case, in two parallel processes."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed

@@ -1,11 +1,9 @@
 """The model's states and transitions: worker steps, clock ticks, backups and restores."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from functools import cache, partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from experiment.checker.properties import History, Observation, update_history
 from experiment.checker.state import CLOCK, Event, Program, WorkerVariables, program_of, run_step
@@ -74,8 +72,9 @@ class State(NamedTuple):
     actor_ids: tuple[int, ...]  # the clock, the workers and the operator, in that order
 
 
-_Actor = TypeVar("_Actor", bound=Actor)
-Move = tuple[Event | None, SharedState, _Actor]  # the call, if any, and the states after it
+type Move[ActorT: Actor] = tuple[
+    Event | None, SharedState, ActorT
+]  # the call, if any, and the states after it
 
 
 class StepSuspended(BaseException):

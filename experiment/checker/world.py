@@ -1,7 +1,5 @@
 """Execute the model checker's calls on a real store, and cache the results by row and call."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, NamedTuple
 

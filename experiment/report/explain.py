@@ -1,7 +1,5 @@
 """`--explain`: check one property of one strategy, and print a shortest counterexample."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS

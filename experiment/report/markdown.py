@@ -1,7 +1,5 @@
 """Update or check the generated blocks between `begin` and `end` comments in Markdown files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]

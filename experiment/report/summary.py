@@ -1,7 +1,5 @@
 """`--report`: format a store's model checker results as Markdown, compared with leases.py."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator

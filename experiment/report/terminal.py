@@ -1,7 +1,5 @@
 """Print the model checker's results, their legends and the progress of a run."""
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -1,7 +1,5 @@
 """Bundle the page's HTML, CSS, JavaScript and recorded results into one file."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -4,8 +4,6 @@ The events come from `results.json`. All text is drawn on filled boxes, so that 
 both light and dark backgrounds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from html import escape
 

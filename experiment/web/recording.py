@@ -5,12 +5,10 @@ and that result, and a violation only on `PropertyInputs`. A few hundred entries
 describe thousands of states. Each entry is checked against every transition that it represents.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import closing
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from experiment.checker.properties import History
 from experiment.checker.search import Search
@@ -26,8 +24,6 @@ from experiment.checker.transitions import (
 from experiment.checker.world import Call, ModelConfig, Snapshot, World
 from run_experiment import ExperimentError, JsonObject, send_message, to_json_types
 
-_Key = TypeVar("_Key", bound=Hashable)
-_Value = TypeVar("_Value")
 # The epoch and deadline of a worker's own copy of its lease, or "operator" for a restore.
 LeaseView = tuple[int, int] | str | None
 
@@ -135,7 +131,7 @@ class RecordingSearch(Search):
         return events
 
 
-def record_entry(table: dict[_Key, _Value], key: _Key, value: _Value) -> None:
+def record_entry[Key: Hashable, Value](table: dict[Key, Value], key: Key, value: Value) -> None:
     """Add an entry to a table. Raise ExperimentError if the key already has a different value."""
     if table.setdefault(key, value) != value:
         raise ExperimentError(
@@ -226,7 +222,7 @@ def run_job(config: JsonObject) -> RecordedSearch:
     )
 
 
-def transpose(rows: Iterable[Iterable[_Value]]) -> list[list[_Value]]:
+def transpose[Value](rows: Iterable[Iterable[Value]]) -> list[list[Value]]:
     """Turn rows into columns, which compress better."""
     return [list(column) for column in zip(*rows, strict=True)]
 

@@ -3,8 +3,6 @@
 The scenarios differ in when worker A resumes. The last one must match `results.json`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

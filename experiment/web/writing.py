@@ -1,7 +1,5 @@
 """Implement `run_experiment.py --page FILE`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

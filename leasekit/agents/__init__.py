@@ -11,24 +11,20 @@
 These names find the running job through the context, so concurrent jobs can share an agent.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from functools import partial
 from types import ModuleType
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from leasekit.agents.tools import wrapper
 from leasekit.holds.calls import ActiveCall
 from leasekit.holds.gate import WriteGate, running_gates
 from leasekit.holds.held import Held, enclosing_work, gate_of
 from leasekit.records.events.logger import get_logger
+lazy from leasekit.agents.models import clients, matching
 
 __all__ = ["async_http_client", "current", "http_client", "tool"]
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-_Result = TypeVar("_Result")
 
 
 def current() -> Held:
@@ -71,7 +67,7 @@ def _report_missing_work(caller: str) -> RuntimeError:
 
 
 @overload
-def tool(
+def tool[Function: Callable[..., Any]](
     *,
     once_per: Iterable[str],
     ignore: Iterable[str] = (),
@@ -79,11 +75,11 @@ def tool(
     refusals: Iterable[type[Exception]] = (),
     check: Callable[[str], object] | None = None,
     repeat: bool = False,
-) -> Callable[[_Function], _Function]: ...
+) -> Callable[[Function], Function]: ...
 
 
 @overload
-def tool(
+def tool[Result](
     *,
     once_per: Iterable[str],
     ignore: Iterable[str] = (),
@@ -91,7 +87,7 @@ def tool(
     refusals: Iterable[type[Exception]] = (),
     check: Callable[[str], object] | None = None,
     repeat: bool = False,
-) -> Callable[[Callable[..., _Result]], Callable[..., _Result]]: ...
+) -> Callable[[Callable[..., Result]], Callable[..., Result]]: ...
 
 
 def tool(
@@ -171,8 +167,6 @@ def http_client(
         TypeError: An option has the wrong type.
         ValueError: An item of `record` is not a path suffix.
     """
-    from leasekit.agents.models import clients, matching  # a tool alone needs neither
-
     rules = matching.check_options(ignore_outputs, record, normalize)
     return clients.new_client(rules, library, options, is_async=False)
 
@@ -202,7 +196,5 @@ def async_http_client(
         TypeError: An option has the wrong type.
         ValueError: An item of `record` is not a path suffix.
     """
-    from leasekit.agents.models import clients, matching
-
     rules = matching.check_options(ignore_outputs, record, normalize)
     return clients.new_client(rules, library, options, is_async=True)

@@ -13,8 +13,6 @@ Reading a key that a release has renamed raises nothing: a graph would seem to h
 branches would seem to be one.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 import sys
@@ -24,6 +22,8 @@ from contextlib import AsyncExitStack, suppress
 from functools import cache, lru_cache, partial
 from types import FrameType, FunctionType
 from typing import Any, Final, NamedTuple, cast
+lazy import asyncio
+lazy from importlib import metadata
 
 from leasekit.errors import GiveUp
 from leasekit.holds.gate import WriteGate
@@ -127,8 +127,6 @@ def list_names() -> frozenset[str]:
 @cache
 def find_old_version() -> str | None:
     """Return the version of LangGraph, if it is known to precede MIN_VERSION."""
-    from importlib import metadata  # slow to import
-
     try:
         version = metadata.version("langgraph")
     except metadata.PackageNotFoundError:
@@ -316,7 +314,7 @@ def _writes_of(config: Mapping[str, Any]) -> deque[Any]:
     """Return what LangGraph will pass to the saver when the task ends."""
     try:
         writes: deque[Any] = config[READ_KEY].args[-1].writes
-    except (AttributeError, LookupError):
+    except AttributeError, LookupError:
         warn_once(
             "this release of LangGraph has unexpected internals, so a saver can record a node "
             "that has finished without one of its calls; use leasekit.langgraph.fenced"
@@ -573,8 +571,6 @@ class Run:
 
         Code that leaves a loop over `astream` does not wait for them, and may not even close it.
         """
-        import asyncio  # slow to import
-
         stack, submit = self._loop.stack, getattr(self._loop, "submit", None)
         if not isinstance(stack, AsyncExitStack):
             stack.close()
@@ -628,7 +624,9 @@ def has_tasks(saved: Any) -> bool:
     if saved is None:
         return False
     values = saved.checkpoint["channel_values"]
-    return any(map(_is_trigger, values, values.values())) or bool(list_questions(saved))
+    return any(map(_is_trigger, values, values.values(), strict=True)) or bool(
+        list_questions(saved)
+    )
 
 
 def may_run_next(saved: Any, nodes: Collection[str]) -> bool:

@@ -1,29 +1,26 @@
 """Run a call in a task of its own, so that it finishes although its caller is cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from leasekit.holds.calls import POLL_SECONDS, Calls
 
-_Result = TypeVar("_Result")
 _running: Final[set[asyncio.Task[Any]]] = set()  # an event loop keeps only weak references
 
 
-class ProtectedTask(asyncio.Task[_Result]):
+class ProtectedTask[Result](asyncio.Task[Result]):
     """A task that also outlasts the end of `asyncio.run`, until the holder's calls are overdue."""
 
-    def __init__(self, coroutine: Coroutine[Any, Any, _Result], calls: Calls) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, Result], calls: Calls) -> None:
         super().__init__(coroutine, loop=asyncio.get_running_loop())
         self._calls = calls
         self.was_left_behind = False  # by the main coroutine of `asyncio.run`
         _running.add(self)
         self.add_done_callback(_forget)
 
-    async def join(self) -> _Result:
+    async def join(self) -> Result:
         """Return the task's result. Cancelling this coroutine does not cancel the task."""
         await asyncio.wait([self])  # as in `wait_despite_cancellation`
         return self.result()

@@ -5,14 +5,12 @@ reconnects at most once, and then raises an exception. The caller decides how lo
 with a `leasekit.backends.retry.RetryPolicy`.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from leasekit.backends.spool import RowSpool
 from leases import Leases, Sink
@@ -28,7 +26,6 @@ Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
 Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its parameters
 Row = tuple[Any, ...]
-_Result = TypeVar("_Result")
 
 
 class Dialect(dict[str, str]):
@@ -205,7 +202,7 @@ class Backend(Protocol):
         `max_connect_seconds` lowers the default connection timeout of a server for this thread.
         """
 
-    def call(self, operation: Callable[[Session], _Result]) -> _Result:
+    def call[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` once, with a session that it must neither close nor keep."""
 
     def read(self, *queries: Query) -> Snapshot:

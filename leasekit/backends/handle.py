@@ -1,10 +1,7 @@
 """The public handle of a database. `leasekit.backends.pool` provides its connections."""
 
-from __future__ import annotations
-
 import os
 from abc import ABC, abstractmethod
-from typing import TypeAlias
 
 from leasekit.backends.base import Backend
 
@@ -36,4 +33,4 @@ class Database(ABC):
         return f"<leasekit.Database {self._backend.address!r}>"
 
 
-DatabaseArgument: TypeAlias = str | os.PathLike[str] | Database | None
+type DatabaseArgument = str | os.PathLike[str] | Database | None

@@ -1,12 +1,10 @@
 """One thread's connection for a `Database`, which stays open between calls."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Snapshot
 from leasekit.backends.retry import is_transient, retry_briefly
@@ -15,8 +13,6 @@ from leasekit.errors import ServerError
 from leases import FILE_REPLACED, describe_shared_mount, suppress_errors
 
 LIST_OWN_TABLES: Final[Query] = "SELECT 1 FROM {tables} WHERE name IN ('lease', 'sink')", {}
-
-_Result = TypeVar("_Result")
 
 
 class KeptConnection:
@@ -33,7 +29,7 @@ class KeptConnection:
         self._session: Session | None = None
         self._cleanup: ExitStack | None = None  # None while it is closed
 
-    def call(self, operation: Callable[[Session], _Result]) -> _Result:
+    def call[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a session, as `Backend.call` does."""
         session = self._usable_session() or self._open_session()
         try:

@@ -1,7 +1,5 @@
 """The session of a background thread, which connects only when it has work to do."""
 
-from __future__ import annotations
-
 import math
 
 from leasekit.backends.base import Backend, Session

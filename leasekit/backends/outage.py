@@ -1,12 +1,10 @@
 """What all the threads of one worker know about an outage of the lease database."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from leasekit.backends.base import clock
 from leasekit.backends.retry import is_transient
@@ -14,8 +12,6 @@ from leasekit.backends.retry import is_transient
 # After an outage, holders get this fraction of the TTL, plus a margin, to recover their leases.
 RECOVERY_TTL_FRACTION: Final = 1 / 10
 RECOVERY_MARGIN_SECONDS: Final = 2.0
-
-_Result = TypeVar("_Result")
 
 
 class OutageView:
@@ -37,7 +33,7 @@ class OutageView:
         self._longest_seconds = 0.0
         self._recovery_end = -math.inf  # infinite during an outage
 
-    def observe(self, operation: Callable[[], _Result]) -> _Result:
+    def observe[Result](self, operation: Callable[[], Result]) -> Result:
         """Make a database call, and note how it ends."""
         try:
             result = operation()

@@ -4,8 +4,6 @@ A connection belongs to the thread that opened it. The main thread lasts as long
 it has its own. Other threads come and go, and pass their calls to a few background threads.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 import os
@@ -18,7 +16,7 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from leasekit.backends import pool_hooks
 from leasekit.backends.base import (
@@ -37,8 +35,6 @@ from leasekit.backends.urls import locate
 from leasekit.util.threads import start_with_signals_blocked
 
 MAX_THREADS: Final = 4
-
-_Result = TypeVar("_Result")
 
 
 def connect(db: DatabaseArgument = None) -> Database:
@@ -99,7 +95,7 @@ class _Threads:
         self._unfinished: set[Future[Any]] = set()
         self._outage: tuple[float, BaseException] | None = None  # the latest task's, with its time
 
-    def submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result]:
+    def submit[Result](self, operation: Callable[[KeptConnection], Result]) -> Future[Result]:
         """Queue a task, and start a thread if none is idle. Callers must exclude each other."""
         if len(self._threads) < min(len(self._unfinished) + 1, MAX_THREADS):
             thread = threading.Thread(target=self._serve, name="leasekit-pool", daemon=True)
@@ -109,7 +105,7 @@ class _Threads:
             except RuntimeError:  # the process cannot start more threads
                 self._threads.remove(thread)
                 raise
-        future: Future[_Result] = Future()
+        future: Future[Result] = Future()
         future.set_running_or_notify_cancel()  # so that no caller can cancel it
         self._unfinished.add(future)
         self._tasks.put(_Task(operation, copy_context(), future, time.monotonic()))
@@ -170,7 +166,7 @@ class _ProcessPool:
         self.lock = threading.RLock()  # protects `_threads`
         pool_hooks.register(self, is_file=not backend.is_server)
 
-    def run(self, operation: Callable[[KeptConnection], _Result]) -> _Result:
+    def run[Result](self, operation: Callable[[KeptConnection], Result]) -> Result:
         """Call `operation` with the main thread's connection, or on a background thread."""
         if not self._can_use_main():
             with self.lock:
@@ -182,7 +178,9 @@ class _ProcessPool:
         finally:
             self._is_main_busy = False
 
-    def try_submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result] | None:
+    def try_submit[Result](
+        self, operation: Callable[[KeptConnection], Result]
+    ) -> Future[Result] | None:
         """Pass `operation` to a background thread, if one is free and `close` is not running."""
         if not self.lock.acquire(blocking=False):
             return None
@@ -191,7 +189,7 @@ class _ProcessPool:
         finally:
             self.lock.release()
 
-    def _submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result]:
+    def _submit[Result](self, operation: Callable[[KeptConnection], Result]) -> Future[Result]:
         self._threads = self._threads or _Threads(self._backend, self._open_connections)
         return self._threads.submit(operation)
 
@@ -245,11 +243,13 @@ class PooledBackend:
         """Open a session outside the pool."""
         return self._plain.session(timeout_seconds, max_connect_seconds)
 
-    def call(self, operation: Callable[[Session], _Result]) -> _Result:
+    def call[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a kept session, possibly on another thread."""
         return self._run(lambda connection: connection.call(operation))
 
-    def try_submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result] | None:
+    def try_submit[Result](
+        self, operation: Callable[[KeptConnection], Result]
+    ) -> Future[Result] | None:
         """Start `operation` on a background thread, or return None if it would have to wait."""
         return None if self._must_close() else self._own_pool().try_submit(operation)
 
@@ -270,7 +270,7 @@ class PooledBackend:
         if pool := self._pools.get(os.getpid()):
             pool.close()
 
-    def _run(self, operation: Callable[[KeptConnection], _Result]) -> _Result:
+    def _run[Result](self, operation: Callable[[KeptConnection], Result]) -> Result:
         pool = self._own_pool()
         try:
             return pool.run(operation)

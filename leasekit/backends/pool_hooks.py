@@ -4,8 +4,6 @@ A child cannot use a SQLite file that its parent had open. A server's connection
 because a child ignores them.
 """
 
-from __future__ import annotations
-
 import atexit
 import logging  # noqa: F401  # see the end of this module
 import os

@@ -13,13 +13,11 @@ A *conflict* means that another worker changed a row after a transaction read it
 starts again at once, under a `ConflictLimit`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
-from typing import Final, TypeVar
+from typing import Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Transaction
 from leasekit.errors import ServerBusy, TransactionConflict
@@ -31,7 +29,6 @@ MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than con
 DATABASE_ERRORS: Final = sqlite3.Error, LeasesError
 
 Sleep = Callable[[float], object]  # can raise an exception to end a wait
-_Result = TypeVar("_Result")
 
 
 def is_transient(error: BaseException) -> bool:
@@ -91,7 +88,7 @@ class RetryPolicy:
         """Return whether `error` is transient and the deadline has not passed."""
         return is_transient(error) and not self.has_expired()
 
-    def call(self, operation: Callable[[], _Result]) -> _Result:
+    def call[Result](self, operation: Callable[[], Result]) -> Result:
         """Return the result of `operation`. On giving up, raise its last exception."""
         busy_until = time.monotonic() + self._busy_timeout_seconds
         while True:
@@ -107,11 +104,11 @@ class RetryPolicy:
                 self._on_retry(error)
             self._sleep(self.next_delay())
 
-    async def call_async(
+    async def call_async[Result](
         self,
-        operation: Callable[[], Awaitable[_Result]],
+        operation: Callable[[], Awaitable[Result]],
         sleep: Callable[[float], Awaitable[object]],
-    ) -> _Result:
+    ) -> Result:
         """Like `call`, for a caller that must not block. It has no busy timeout of its own."""
         while True:
             try:
@@ -135,9 +132,9 @@ class ConflictLimit:
         return kind is TransactionConflict and self._count < MAX_CONFLICTS
 
 
-def transact(
-    session: Session, queries: Sequence[Query], apply: Callable[[Transaction], _Result]
-) -> _Result:
+def transact[Result](
+    session: Session, queries: Sequence[Query], apply: Callable[[Transaction], Result]
+) -> Result:
     """Run `queries` and `apply` in one transaction, and start again after a conflict."""
     limit = ConflictLimit()
     while True:
@@ -145,7 +142,7 @@ def transact(
             return apply(transaction)
 
 
-def retry_briefly(operation: Callable[[], _Result], seconds: float | None = None) -> _Result:
+def retry_briefly[Result](operation: Callable[[], Result], seconds: float | None = None) -> Result:
     """Wait only for a busy timeout: `seconds`, or BUSY_TIMEOUT_SECONDS by default.
 
     A transaction is repeated only if it did not commit, so it need not be idempotent.
@@ -154,7 +151,7 @@ def retry_briefly(operation: Callable[[], _Result], seconds: float | None = None
     return RetryPolicy(0, busy_timeout_seconds=busy_timeout).call(operation)
 
 
-def call_in_new_session(backend: Backend, operation: Callable[[Session], _Result]) -> _Result:
+def call_in_new_session[Result](backend: Backend, operation: Callable[[Session], Result]) -> Result:
     """Implement `Backend.call` for a backend that keeps no connection."""
     with closing(retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))) as session:
         return operation(session)

@@ -1,24 +1,17 @@
 """Let the user's threads and tasks query the lease database without a connection each."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+lazy from concurrent.futures import Future
 
 from leasekit.backends.base import Backend, Session
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import retry_briefly
 from leasekit.util.threads import start_with_signals_blocked
-
-if TYPE_CHECKING:  # slow to import
-    from concurrent.futures import Future
-
-_Result = TypeVar("_Result")
 
 
 class SharedSession:
@@ -49,7 +42,7 @@ class SharedSession:
         self._is_closed = False
         self._session = LazySession(backend, timeout_seconds)  # the background thread's
 
-    def call(self, operation: Callable[[Session], _Result]) -> _Result:
+    def call[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a session, and return its result. It must be safe to repeat."""
         session = self.owner_session
         if session and session.is_usable():
@@ -65,11 +58,9 @@ class SharedSession:
             self.close()
         return future.result()
 
-    def submit(self, operation: Callable[[Session], _Result]) -> Future[_Result]:
+    def submit[Result](self, operation: Callable[[Session], Result]) -> Future[Result]:
         """Like `call`, but always use the background thread, and do not wait."""
-        from concurrent.futures import Future  # slow to import
-
-        future: Future[_Result] = Future()
+        future: Future[Result] = Future()
         with self._changed:
             if self._thread is None:
                 thread = threading.Thread(target=self._run, name="leasekit-session", daemon=True)
@@ -104,7 +95,9 @@ class SharedSession:
             self._thread = None
             return None
 
-    def _resolve(self, future: Future[_Result], operation: Callable[[Session], _Result]) -> None:
+    def _resolve[Result](
+        self, future: Future[Result], operation: Callable[[Session], Result]
+    ) -> None:
         if not future.set_running_or_notify_cancel():
             return
         try:
@@ -114,7 +107,7 @@ class SharedSession:
         else:
             future.set_result(result)
 
-    def _retry_briefly(self, operation: Callable[[], _Result]) -> _Result:
+    def _retry_briefly[Result](self, operation: Callable[[], Result]) -> Result:
         observed = partial(self._outage.observe, operation) if self._outage else operation
         return retry_briefly(observed, self._timeout_seconds)
 

@@ -1,12 +1,11 @@
 """Keep the rows of a long query in a temporary file, so that its transaction can end at once."""
 
-from __future__ import annotations
-
 import io
 import marshal
 import weakref
 from collections.abc import Callable, Iterator
 from typing import IO, Any, Final
+lazy from tempfile import TemporaryFile
 
 from leases import raise_if_interrupt
 
@@ -32,8 +31,6 @@ class RowSpool:
         self._last_page = page
 
     def _open_file(self) -> None:
-        from tempfile import TemporaryFile  # slow to import
-
         try:
             self._file = TemporaryFile()  # noqa: SIM115
         except OSError as error:  # no directory is writable, so the rows stay in memory

@@ -1,11 +1,10 @@
 """Select the database from the `db` argument or the LEASES_DB environment variable."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re
 from typing import Final
+lazy from urllib.parse import parse_qs, unquote
 
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database, DatabaseArgument
@@ -110,8 +109,6 @@ def _check_path(source: str, path: str) -> None:
 
 def _sqlite_path(source: str, url: str) -> str:
     """Return the path in a SQLite URL, as SQLAlchemy 2.1 reads it."""
-    from urllib.parse import parse_qs, unquote  # slow to import
-
     location, _, query = url.partition("://")[2].partition("?")
     host, _, encoded = location.partition("/")
     if host:

@@ -1,7 +1,5 @@
 """Exit statuses, and the exceptions that end a subcommand."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Read job names as editors, shells and spreadsheets write them."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import os
@@ -9,7 +7,7 @@ import re
 import sys
 from argparse import ArgumentParser
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from leasekit.cli.options import NameOptions
 from leasekit.records.jobs.names import MAX_NAME_BYTES, check_job_name, check_length
@@ -43,12 +41,9 @@ class NameListOptions(NameOptions):
     stdin: bool
 
 
-_Options = TypeVar("_Options", bound=NameListOptions)
-
-
-def parse_with_null_option(
-    parser: ArgumentParser, argv: Sequence[str], options: _Options, *, has_short_form: bool = True
-) -> _Options:
+def parse_with_null_option[Options: NameListOptions](
+    parser: ArgumentParser, argv: Sequence[str], options: Options, *, has_short_form: bool = True
+) -> Options:
     """Add the option --null, or -0, and parse `argv` into `options`."""
     parser.add_argument(
         "--null",
@@ -68,9 +63,9 @@ def parse_with_null_option(
     return options
 
 
-def parse_with_stdin_option(
-    parser: ArgumentParser, argv: Sequence[str], options: _Options
-) -> _Options:
+def parse_with_stdin_option[Options: NameListOptions](
+    parser: ArgumentParser, argv: Sequence[str], options: Options
+) -> Options:
     """Add the options --stdin and --null, and parse `argv` into `options`."""
     parser.add_argument(
         "--stdin",

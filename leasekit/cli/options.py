@@ -1,7 +1,5 @@
 """The argument parser and the options that all subcommands share."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from argparse import ArgumentTypeError

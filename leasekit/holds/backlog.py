@@ -1,7 +1,5 @@
 """Keep what a worker or a hold knows about its effects until the lease database can store it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 
 from leasekit.backends.base import Session

@@ -1,16 +1,13 @@
 """Wait for the calls that are in flight when the user's code ends."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import asyncio
+lazy from asyncio import AbstractEventLoop
 
 from leasekit.holds.calls import POLL_SECONDS, Calls, Phase
-
-if TYPE_CHECKING:  # slow to import
-    from asyncio import AbstractEventLoop
 
 UNWIND_SECONDS: Final = 0.25  # for a cancelled call to end; less than it takes to count as stuck
 
@@ -29,8 +26,6 @@ def wait(calls: Calls) -> None:
 
 async def wait_async(calls: Calls) -> None:
     """Like `wait`, on an event loop. A cancellation takes effect only afterwards."""
-    import asyncio  # slow to import
-
     cancellation = None
     for _ in _polls(calls):
         try:
@@ -61,8 +56,6 @@ def _try_to_run(loop: AbstractEventLoop | None) -> bool:
     """Briefly run a loop that stopped with tasks pending, as after a framework's `run_sync`."""
     if loop is None or loop.is_closed():
         return False
-    import asyncio  # slow to import
-
     if asyncio._get_running_loop():
         return False
     loop.run_until_complete(asyncio.sleep(POLL_SECONDS))

@@ -11,8 +11,6 @@ no result. The context shows which those are. Without it, `ActiveCall.decide` ta
 calls that began earlier, except those whose thread has the name of the same pool.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import threading
@@ -20,16 +18,15 @@ import time
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
+lazy import asyncio
+lazy from asyncio import AbstractEventLoop
 
 from leasekit.errors import mark_final
 from leasekit.records.events.logger import warn_once
 from leasekit.records.jobs.outcomes import Verdict
 from leasekit.util.context import new_variable
 from leases import scoped
-
-if TYPE_CHECKING:  # slow to import
-    from asyncio import AbstractEventLoop
 
 POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
 MAX_WAIT_TTLS: Final = 10  # for a call that keeps starting nested ones
@@ -147,8 +144,6 @@ class ActiveCall:
     def running(self, *, is_async: bool) -> Iterator[None]:
         """Make the work wait for a block. Ask the gate inside it, or the wait could miss it."""
         if is_async:
-            import asyncio  # slow to import
-
             self.loop = asyncio.get_running_loop()
         self.started_at = time.monotonic()
         self.thread_id = threading.get_ident()

@@ -1,7 +1,5 @@
 """Notify running work that it should stop."""
 
-from __future__ import annotations
-
 import threading
 from typing import Final
 

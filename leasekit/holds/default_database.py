@@ -1,7 +1,5 @@
 """Keep a handler from reaching $LEASES_DB by accident, while its worker uses another database."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from typing import Final

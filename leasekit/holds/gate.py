@@ -1,13 +1,12 @@
 """Admit the fenced transactions and effects of the user's code only while its work is running."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Final, Literal, Protocol, TypeVar
+from typing import Any, Final, Literal, Protocol
 from weakref import WeakValueDictionary
+lazy import asyncio
 
 from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
@@ -26,7 +25,6 @@ NO_WAIT_ERRORS: Final = KeyboardInterrupt, GeneratorExit
 
 WorkKind = Literal["job", "once", "recurring"]
 WriteCounts = dict[Any, tuple[Any, int]]  # by transaction: its rows, and its unflushed changes
-_Result = TypeVar("_Result")
 
 # Of the jobs and the holds with `once` whose code is running, except for those inside another.
 # A signal handler's exception can keep one from being removed.
@@ -118,8 +116,6 @@ class WriteGate:
                     watcher(error)
             if calls.phase < Phase.ENDED and not isinstance(error, NO_WAIT_ERRORS):
                 if is_async and error is None and calls.has_async_tools:
-                    import asyncio  # slow to import
-
                     await asyncio.sleep(0)  # a tool that was left to a new task then appears
                 if calls.active:
                     calls.note_failure(error)
@@ -240,16 +236,14 @@ class WriteGate:
         call_database = partial(self.call_database, is_async=is_async)
         await report_rejection(self.client.new_event(kind, detail), call_database)
 
-    async def call_database(
-        self, operation: Callable[[Session], _Result], *, is_async: bool
-    ) -> _Result:
+    async def call_database[Result](
+        self, operation: Callable[[Session], Result], *, is_async: bool
+    ) -> Result:
         """Call `operation` with a session of the lease database. Suspend only if `is_async`."""
         try:
             with self.database_waits.waiting():
                 if not is_async:
                     return self.session.call(operation)
-                import asyncio  # slow to import
-
                 return await asyncio.wrap_future(self.session.submit(operation))
         except Exception as error:
             self.calls.mark(error)

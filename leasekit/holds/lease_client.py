@@ -1,7 +1,5 @@
 """Acquire, confirm and release one lease. `renewal` decides when to renew it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, nullcontext

@@ -14,8 +14,6 @@ Each lease is renewed every third of its TTL. When a renewal does not succeed:
 Cancelling sets `held.lost`; see `Cancellation`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import ExitStack

@@ -1,13 +1,10 @@
 """What a `hold` block and a queue attempt share: the output file and the time limit."""
 
-from __future__ import annotations
-
 import math
 import os
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
 
 from leasekit.backends.base import Backend
 from leasekit.holds.cancellation import Cancellation, new_limit_error
@@ -17,9 +14,7 @@ from leasekit.holds.lease_client import LeaseClient
 from leasekit.records.events.logger import get_logger
 from leasekit.records.events.model import describe_success
 from leasekit.util.timer import SharedTimer
-
-if TYPE_CHECKING:  # slow to import, and needed only with an output file
-    from leasekit.holds.files.publish import StagedFile
+lazy from leasekit.holds.files.publish import StagedFile
 
 
 class UserCodeRun:
@@ -120,6 +115,4 @@ class UserCodeRun:
 
 def open_output(path: str | os.PathLike[str], backend: Backend, *, token: str = "") -> StagedFile:
     """Validate the path of an output file, and return the object that publishes it."""
-    from leasekit.holds.files.publish import StagedFile  # slow to import
-
     return StagedFile(path, backend, token=token)

@@ -1,13 +1,11 @@
 """Manage the queue: add, cancel, retry and forget jobs, and resolve their effects."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from leasekit.backends.base import Backend, Session, clock
 from leasekit.backends.handle import DatabaseArgument
@@ -31,11 +29,10 @@ from leasekit.records.leases.rules import CANCEL_OWNER
 from leasekit.records.steps.intents import list_open_intents
 from leasekit.records.steps.store import accept_step, check_step_name, resolve_step
 from leases import LARGEST, check_int, check_name, to_seconds
+lazy from leasekit.holds.files.publish import fence_path, remove_staging_dir
 
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
 _OMITTED: Final[Any] = object()  # not None: a mistaken `retry(name=None)` must not retry every job
-
-_Result = TypeVar("_Result")
 
 
 def add(
@@ -172,8 +169,6 @@ def cancel(name: str, *, db: DatabaseArgument = None) -> None:
         return
     is_on_other_machine = backend.is_server and not os.path.isdir(os.path.dirname(job.staging_dir))
     if not is_on_other_machine:
-        from leasekit.holds.files.publish import fence_path, remove_staging_dir  # slow to import
-
         remove_staging_dir(job.staging_dir)
         remove_staging_dir(fence_path(job.staging_dir))
 
@@ -458,5 +453,5 @@ def _run_and_log(transaction: Callable[[], JobUpdate]) -> JobUpdate:
     return update
 
 
-def _call_with_store(backend: Backend, operation: Callable[[JobStore], _Result]) -> _Result:
+def _call_with_store[Result](backend: Backend, operation: Callable[[JobStore], Result]) -> Result:
     return backend.call(lambda session: operation(retry_briefly(partial(JobStore, session))))

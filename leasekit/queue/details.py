@@ -1,7 +1,5 @@
 """Read what `status` reports only for a given name: its payload, result, steps and history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
@@ -124,7 +122,7 @@ class DetailsReader:
             details = details._replace(steps=_parse_steps(steps[0]))
         try:
             return details._replace(result=parse_result(self._backend, name, list(results)))
-        except (JobNotFound, JobUnfinished, JobFailed):
+        except JobNotFound, JobUnfinished, JobFailed:
             return details
         except ResultUnavailable as error:
             return details._replace(result_error=error.reason)

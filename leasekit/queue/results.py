@@ -1,7 +1,5 @@
 """Read a job's result, without modifying the database."""
 
-from __future__ import annotations
-
 import time
 from datetime import timedelta
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """List jobs and held leases, without modifying the database."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """`work`: run a Python function for each job in a queue."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from datetime import timedelta

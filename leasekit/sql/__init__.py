@@ -25,8 +25,6 @@ the application's database, such as serialization failures, propagate as the dri
 exceptions. `leasekit.sql.coroutines` has the same functions for asynchronous connections.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument

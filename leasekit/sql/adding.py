@@ -1,7 +1,5 @@
 """Add jobs in the application's transaction, with the statements that `leasekit.add` uses."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Awaitable, Callable, Sequence
@@ -60,7 +58,7 @@ async def add(
     await adapter.execute(f"SAVEPOINT {SAVEPOINT}", {})
     try:
         count = await _add_names(adapter, names, options, prefix)
-    except (JobConflict, TransactionConflict):
+    except JobConflict, TransactionConflict:
         await adapter.execute(f"ROLLBACK TO {SAVEPOINT}", {})
         await adapter.execute(f"RELEASE {SAVEPOINT}", {})
         raise

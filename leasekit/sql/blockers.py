@@ -1,7 +1,5 @@
 """Find the PostgreSQL backends that can have the lock on a fence, after a wait has timed out."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

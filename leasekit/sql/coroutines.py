@@ -14,8 +14,6 @@ those of the synchronous functions. Calls to the lease database run in a thread,
 block the event loop. After a cancellation, the caller must roll back, as `async with` does.
 """
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from typing import Final

@@ -4,8 +4,6 @@ On PostgreSQL, the statement that locks the fence also makes the commit synchron
 change its setting inside a transaction, so the holder makes any sync that the commit leaves out.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import weakref

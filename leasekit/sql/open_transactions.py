@@ -1,7 +1,5 @@
 """Keep work or a step from being recorded while its fenced writes could still roll back."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from functools import partial

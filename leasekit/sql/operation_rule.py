@@ -4,8 +4,6 @@ Their rows do not say what encloses a step. A tool or an effect therefore stores
 `record_once`, and its replay stands for all those steps, as does a fenced saver.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

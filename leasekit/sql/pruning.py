@@ -1,11 +1,9 @@
 """Delete the recorded operations of work that can never be attempted again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
-from typing import TypeVar
+lazy import asyncio
 
 from leasekit.backends.base import Parameters, Row, clock, with_list
 from leasekit.backends.handle import DatabaseArgument
@@ -15,8 +13,6 @@ from leasekit.records.jobs.operations import read_installation, read_name_states
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leases import to_seconds
-
-_Result = TypeVar("_Result")
 
 
 async def prune(adapter: Adapter, before: float | timedelta, db: DatabaseArgument) -> int:
@@ -65,10 +61,8 @@ async def _delete(adapter: Adapter, names_by_id: dict[str, str]) -> int:
     return len(await adapter.execute(f"{template} RETURNING 1", parameters))
 
 
-async def _run_blocking(adapter: Adapter, operation: Callable[[], _Result]) -> _Result:
+async def _run_blocking[Result](adapter: Adapter, operation: Callable[[], Result]) -> Result:
     """Read the lease database, without blocking the event loop if there is one."""
     if not adapter.is_async:
         return retry_briefly(operation)
-    import asyncio  # slow to import
-
     return await asyncio.to_thread(retry_briefly, operation)

@@ -1,7 +1,5 @@
 """What one hold or queue attempt remembers between its calls of `fence` and `record_once`."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field

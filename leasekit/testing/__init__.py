@@ -15,8 +15,6 @@ All three use the queue's own worker, take functions and coroutine functions, an
 test runner. `reset` empties a database that several tests share.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import warnings

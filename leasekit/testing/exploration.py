@@ -1,7 +1,5 @@
 """Run every schedule of a handler, and judge the runs."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -4,8 +4,6 @@ Two workers on one connection would share its transaction, and could corrupt it 
 This module imports no framework. A program that has not imported one has no connections of it.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

@@ -4,8 +4,6 @@ A timeout alone would be slow if it is long. If it is short, a loaded machine wo
 resume A too early, and miss a violation.
 """
 
-from __future__ import annotations
-
 import gc
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """Fork the processes of one schedule, and end them whatever happens to the test."""
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """Retry a job that would have succeeded at once, and check that each retry stays on its path."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from inspect import iscoroutinefunction

@@ -1,7 +1,5 @@
 """Write the message of a `Violation`: where the fault struck, what followed, and the remedy."""
 
-from __future__ import annotations
-
 import linecache
 import operator
 import os
@@ -199,7 +197,7 @@ def _compare(expected: object, actual: object, expected_label: str, actual_label
                 repr(dict(_differing(expected, actual))),
                 repr(dict(_differing(actual, expected))),
             )
-        common_length = sum(takewhile(bool, map(operator.eq, *texts)))
+        common_length = sum(takewhile(bool, map(operator.eq, *texts, strict=False)))
         start = max(0, common_length - STATE_CONTEXT_LENGTH)
     labels = f"Expected ({expected_label}):", f"Actual ({actual_label}):"
     width = max(map(len, labels))

@@ -1,7 +1,5 @@
 """Run a job once, with at most one fault, in a new working directory and lease database."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sqlite3
@@ -265,7 +263,7 @@ class Schedule:
             raise _WorkerStuck(f"worker {self._label(child.pid)} did not finish in {timeout:g} s")
         try:
             message: Reached | Finished = child.pipe.recv()
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             exit_code = child.kill() or 0
             self._note(child, "died")
             cause = f"of signal {-exit_code}" if exit_code < 0 else f"with status {exit_code}"
@@ -337,7 +335,7 @@ class Schedule:
             self._run.states.append(self._snapshot(state))
             if check and check(state) is False:
                 raise AssertionError("check returned False")
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             raise
         except BaseException as error:  # `pytest.fail` does not raise an Exception
             self._run.error = self._run.error or error

@@ -1,7 +1,5 @@
 """Make one attempt at one job, with the queue's own worker, and without waiting for anything."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,7 +1,5 @@
 """Read the state that a job has left, and make the states of different schedules comparable."""
 
-from __future__ import annotations
-
 import copy
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Follow a handler through the user's code, and find the points at which a fault can strike."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import sys

@@ -1,7 +1,5 @@
 """What a worker of `explore` does in its own process, and the messages that it sends."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """Validate and inspect the functions that users pass as handlers and effects."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import threading

@@ -4,34 +4,30 @@ In free-threaded Python, a thread starts with a copy of its creator's context. T
 shared pool would then attribute every later call to the job that happened to start it.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from contextvars import ContextVar
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 _probe: Final[ContextVar[object]] = ContextVar("probe")
 
-_Value = TypeVar("_Value")
 
-
-def new_variable(name: str, default: _Value) -> ContextVar[_Value]:
+def new_variable[Value](name: str, default: Value) -> ContextVar[Value]:
     """Return a variable that has `default` on a new thread. Use only its `get` and `set`."""
     if getattr(sys.flags, "thread_inherit_context", False):
-        return cast("ContextVar[_Value]", _UninheritedVariable(name, default))
+        return cast("ContextVar[Value]", _UninheritedVariable(name, default))
     return ContextVar(name, default=default)
 
 
-class _UninheritedVariable(Generic[_Value]):
-    def __init__(self, name: str, default: _Value) -> None:
+class _UninheritedVariable[Value]:
+    def __init__(self, name: str, default: Value) -> None:
         self._default = default
         self._variable = ContextVar(name, default=(0, default))
 
-    def set(self, value: _Value) -> None:
+    def set(self, value: Value) -> None:
         self._variable.set((threading.get_ident(), value))
 
-    def get(self) -> _Value:
+    def get(self) -> Value:
         setter, value = self._variable.get()
         is_inherited = setter != threading.get_ident() and _is_in_initial_context()
         return self._default if is_inherited else value

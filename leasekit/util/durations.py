@@ -1,7 +1,5 @@
 """Validate the durations that `hold`, `edit` and `work` accept."""
 
-from __future__ import annotations
-
 import threading
 from datetime import timedelta
 from typing import Final

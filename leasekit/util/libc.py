@@ -1,7 +1,5 @@
 """Call the functions of the C library that the standard library does not wrap."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 
@@ -16,7 +14,7 @@ def call_libc(function: str, *args: int | bytes | bytearray | None) -> int:
     Raise OSError if it fails, or if the function or `ctypes` is missing.
     """
     try:
-        from ctypes import CDLL, c_char  # slow to import
+        from ctypes import CDLL, c_char  # some builds lack it
 
         call = getattr(CDLL(None), function)
     except (ImportError, AttributeError) as error:

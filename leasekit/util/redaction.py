@@ -16,13 +16,12 @@ In a message, `***` replaces these:
   characters: its cookies, the password in its URL, and its headers and parameters with such names.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final
+lazy from urllib.parse import quote, unquote
 
 # ---- A database URL, all of which is known to be the URL
 
@@ -50,8 +49,6 @@ def redact_url(url: str) -> str:
 
 
 def _redact_libpq_parameter(match: re.Match[str]) -> str:
-    from urllib.parse import unquote  # slow to import
-
     return f"{match[1]}=***" if unquote(match[1]).strip() in _LIBPQ_SECRETS else match[0]
 
 
@@ -181,8 +178,6 @@ def _list_environment_secrets() -> Iterator[str]:
     for name in os.environ:
         value = os.environ.get(name, "").strip() if name.lower().endswith(SECRET_VARIABLES) else ""
         if len(value) >= MIN_VARIABLE_LENGTH:
-            from urllib.parse import quote  # slow to import
-
             yield from (value, repr(value)[1:-1], quote(os.fsencode(value), safe=""))
 
 

@@ -3,8 +3,6 @@
 A process that is stopped in a transaction keeps SQLite's write lock and blocks all other writers.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Iterator

@@ -1,19 +1,15 @@
 """Let one implementation, written as coroutines, also serve synchronous callers."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-_Result = TypeVar("_Result")
+from typing import Any
 
 
-def run_synchronously(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
+def run_synchronously[Result](coroutine: Coroutine[Any, Any, Result]) -> Result:
     """Return the result of a coroutine that never suspends. This needs no event loop."""
     try:
         coroutine.send(None)
     except StopIteration as stop:
-        result: _Result = stop.value
+        result: Result = stop.value
         return result
     coroutine.close()
     raise RuntimeError("a synchronous call tried to wait on an event loop")

@@ -1,22 +1,17 @@
 """Await work that has to finish, even if the caller is cancelled or its event loop is blocked."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from leasekit.util.threads import start_with_signals_blocked
 from leases import suppress_errors
 
-_Result = TypeVar("_Result")
 
-
-async def wait_despite_cancellation(
-    future: asyncio.Future[_Result], on_cancel: Callable[[], object] = lambda: None
-) -> _Result:
+async def wait_despite_cancellation[Result](
+    future: asyncio.Future[Result], on_cancel: Callable[[], object] = lambda: None
+) -> Result:
     """Return a future's result. A cancellation calls `on_cancel`, and is raised once it is done."""
     cancellation = None
     while not future.done():
@@ -32,10 +27,10 @@ async def wait_despite_cancellation(
     return future.result()
 
 
-async def run_on_private_loop(operation: Callable[[], Awaitable[_Result]]) -> _Result:
+async def run_on_private_loop[Result](operation: Callable[[], Awaitable[Result]]) -> Result:
     """Await `operation` on a new thread. A cancellation is passed on, and waits for its end."""
     loop = asyncio.SelectorEventLoop()  # psycopg cannot use the default loop of Windows
-    outcome: Future[_Result] = Future()
+    outcome: Future[Result] = Future()
     outcome.set_running_or_notify_cancel()
 
     def run() -> None:

@@ -1,7 +1,5 @@
 """Make text that comes from users safe to store and to display."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from leasekit.util.redaction import redact_message, redact_named_secrets

@@ -1,7 +1,5 @@
 """Start background threads that do not receive signals, and wake one thread from another."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

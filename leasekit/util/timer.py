@@ -1,7 +1,5 @@
 """One timer for all the time limits of a worker, because a thread for each job slows it down."""
 
-from __future__ import annotations
-
 import math
 import sys
 import threading

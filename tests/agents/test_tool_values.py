@@ -99,7 +99,7 @@ class ArgumentTest(ValueTestCase):
         groups = [
             [DAY, datetime.date(2027, 1, 4)],
             [datetime.datetime(2027, 1, 4)],
-            [datetime.datetime(2027, 1, 4, tzinfo=datetime.timezone.utc)],
+            [datetime.datetime(2027, 1, 4, tzinfo=datetime.UTC)],
             [datetime.time(9)],
             [datetime.timedelta(hours=1), datetime.timedelta(minutes=60)],
             [Room.SMALL],
@@ -424,7 +424,7 @@ class ResultTest(ValueTestCase):
         with self.hold() as held:
 
             @held.tool(once_per=[])
-            def open_ticket() -> "Ticket":
+            def open_ticket() -> Ticket:
                 return Ticket(1)
 
             self.assertEqual(open_ticket(), Ticket(1))

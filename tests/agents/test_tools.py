@@ -371,7 +371,7 @@ class DecisionTest(ToolTestCase):
 
 class DefinitionTest(ToolTestCase):
     def test_framework_sees_the_function_without_its_key(self):
-        async def post(context, key: str, letter: "Letter", *, copies: int = 1, **rest) -> list:
+        async def post(context, key: str, letter: Letter, *, copies: int = 1, **rest) -> list:
             """Post a letter."""
             return [len(key), letter.lines, copies, rest]
 

@@ -1,7 +1,5 @@
 """Fixtures that populate and damage a SQLite database."""
 
-from __future__ import annotations
-
 import locale
 import sqlite3
 from contextlib import closing, contextmanager

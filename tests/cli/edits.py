@@ -1,7 +1,5 @@
 """Fixtures for tests of `leases edit`."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

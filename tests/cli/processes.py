@@ -1,7 +1,5 @@
 """Fixtures for tests that signal, suspend or block a `leases` process."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Iterator

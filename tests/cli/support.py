@@ -1,7 +1,5 @@
 """Fixtures for tests of subcommands that run on both SQLite and PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`leases backup` copies a database in use, and overwrites only an older backup."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import unittest

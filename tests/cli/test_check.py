@@ -1,7 +1,5 @@
 """`leases check`, its recovery steps, and how other subcommands treat a damaged database."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """`leases edit --begin` and `--end`: merging a copy with concurrent changes to the file."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Messages identify the process that holds SQLite's write lock."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

@@ -6,7 +6,7 @@ import signal
 import sqlite3
 import unittest
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 from leasekit import add, history, hold
@@ -48,7 +48,7 @@ class LogTest(LogTestCase):
         with clock_ahead(hours=-72):
             run_empty_block(hold("old", db=self.db))
         run_empty_block(hold("new", db=self.db))
-        yesterday = datetime.now(timezone.utc) - timedelta(days=1)
+        yesterday = datetime.now(UTC) - timedelta(days=1)
         for since in "12h", f"{yesterday:%Y-%m-%d}", f"{yesterday:%Y-%m-%dT%H:%M:%SZ}":
             self.assertEqual({event["name"] for event in self.events("--since", since)}, {"new"})
         self.assertRegex(self.run_in_process("log", "old")[1], r"\A\d{4}-\d\d-\d\d ")

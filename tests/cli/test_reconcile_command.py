@@ -1,7 +1,5 @@
 """`leases reconcile` raises the epochs after a restore, and reports inconsistencies."""
 
-from __future__ import annotations
-
 import time
 
 from leasekit import add, forget, hold, work

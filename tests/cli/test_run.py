@@ -1,7 +1,5 @@
 """`leases run`: COMMAND's environment, publishing, exit statuses and contention."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """How `leases run` terminates and reaps COMMAND and the processes that it leaves running."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """How `leases run` handles and forwards signals when it has no terminal."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import unittest

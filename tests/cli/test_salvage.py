@@ -1,7 +1,5 @@
 """`leases salvage` copies the readable contents of a damaged database to a new file."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """`status` and `leases status`: job states, read-only access and table layout."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

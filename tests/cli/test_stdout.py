@@ -1,7 +1,5 @@
 """--stdout makes the standard output of a command its output file."""
 
-from __future__ import annotations
-
 import os
 
 from tests.cli.support import QueueCommandTestCase

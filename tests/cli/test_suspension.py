@@ -1,7 +1,5 @@
 """Ctrl-Z suspends `leases` promptly, but never inside a transaction."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Job control of `leases` under an interactive shell in a pseudo-terminal."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

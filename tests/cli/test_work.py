@@ -1,7 +1,5 @@
 """The subcommands that change the queue: `add`, `work`, `cancel`, `retry` and `forget`."""
 
-from __future__ import annotations
-
 import errno
 import signal
 import sys

@@ -1,7 +1,5 @@
 """`leases work` with -j, --forever and --grace, and its progress on a terminal."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

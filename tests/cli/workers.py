@@ -1,7 +1,5 @@
 """Fixtures for tests that control each command of a `leases work` process."""
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import AbstractContextManager

@@ -4,8 +4,6 @@ Each mutant wraps the library's own methods, so it does not depend on their sour
 imports only `leases` from the project, so that child processes start quickly.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """The contract tests for any store: those in test_leases.py, edge cases, and model-based tests."""
 
-from __future__ import annotations
-
 import unittest
 from typing import Any
 

@@ -5,8 +5,6 @@ Further arguments name what to report as skipped: a store (`sink`), a call (`lea
 an argument (`above`). With `noise`, a log line precedes the 20th response and breaks the protocol.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import os

@@ -4,8 +4,6 @@ It keeps rows in dictionaries and imports only record and exception types from t
 goes undetected only if both implementations have it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace

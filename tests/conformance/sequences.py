@@ -6,8 +6,6 @@ therefore near a boundary, and a step keeps its meaning when earlier steps are r
 rendered as a line of Python.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """The --soak option: run random call sequences, and minimize the first one that fails."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import time

@@ -1,7 +1,5 @@
 """The contract tests and the experiment detect each deliberately broken store."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess

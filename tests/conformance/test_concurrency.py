@@ -1,7 +1,5 @@
 """The guarantees hold for concurrent processes."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
@@ -263,7 +261,7 @@ class RaceTest(DatabaseTest):
                 try:
                     rival.claim(f"rival {len(unlocked)} {sql}", "R", now=0, ttl=1)
                     unlocked.append(sql.split()[0])
-                except (sqlite3.OperationalError, RuntimeError):  # RuntimeError if a block is open
+                except sqlite3.OperationalError, RuntimeError:  # RuntimeError if a block is open
                     locked.append(sql.split()[0])
 
             opened._db.connection.set_trace_callback(intrude)

@@ -1,7 +1,5 @@
 """`heartbeat` renews a lease in a background thread."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

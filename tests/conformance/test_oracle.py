@@ -1,7 +1,5 @@
 """Single calls and random call sequences match an independent reference model."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """`reconcile` repairs epochs and fences after a restore."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from unittest import mock

@@ -1,7 +1,5 @@
 """All short call sequences, and random longer ones, match the reference model."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """Signatures, and the fields of the library's records and exceptions."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 

@@ -1,7 +1,5 @@
 """How a sink compares values."""
 
-from __future__ import annotations
-
 import itertools
 
 from leases import outcome_of

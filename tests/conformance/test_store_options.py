@@ -1,7 +1,5 @@
 """The --store and --process options of test_leases.py."""
 
-from __future__ import annotations
-
 import gc
 import os
 import shlex

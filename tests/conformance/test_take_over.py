@@ -1,7 +1,5 @@
 """`take_over` raises the fence before it returns the lease."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -55,7 +55,7 @@ class InterruptTest(DatabaseTest):
             # An interrupt at POP_EXCEPT leaves sys.exc_info() set. A generator has its own
             # exception state, which keeps that from leaking into later tests.
             next(call() for _ in range(1))
-        except (KeyboardInterrupt, LookupError, sqlite3.IntegrityError):
+        except KeyboardInterrupt, LookupError, sqlite3.IntegrityError:
             pass  # some of the calls raise the last two themselves
         finally:
             sys.settrace(previous_trace)

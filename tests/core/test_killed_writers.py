@@ -53,7 +53,7 @@ class KilledWriterTest(DatabaseTest):
         try:
             self.assertTrue(pipe.poll(TIMEOUT_SECONDS), "timed out waiting for the worker")
             return pipe.recv()
-        except (EOFError, BrokenPipeError):  # on Windows, poll() raises the latter
+        except EOFError, BrokenPipeError:  # on Windows, poll() raises the latter
             return None
 
     def kill_worker(self, process):

@@ -3,7 +3,6 @@
 import contextlib
 import itertools
 import sqlite3
-import sys
 import unittest
 from functools import partial
 from unittest import mock
@@ -32,13 +31,12 @@ TRANSACTION_ENDINGS = {
     "RELEASE": lambda connection: connection.execute("RELEASE s"),
     "cursor": lambda connection: connection.cursor().execute("COMMIT"),
 }
-if sys.version_info >= (3, 12):
-    TRANSACTION_ENDINGS["autocommit = True"] = lambda connection: setattr(
-        connection, "autocommit", True
-    )
-    TRANSACTION_ENDINGS["autocommit = False"] = lambda connection: setattr(
-        connection, "autocommit", False
-    )
+TRANSACTION_ENDINGS["autocommit = True"] = lambda connection: setattr(
+    connection, "autocommit", True
+)
+TRANSACTION_ENDINGS["autocommit = False"] = lambda connection: setattr(
+    connection, "autocommit", False
+)
 
 FORBIDDEN_STATEMENTS = (
     "DELETE FROM sink",

@@ -1,7 +1,5 @@
 """Capture the experiment's output."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 from typing import Any

@@ -1,7 +1,5 @@
 """Test which checks run, and which are skipped, on a store that lacks some calls."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import unittest

@@ -1,7 +1,5 @@
 """Test the command line of run_experiment.py."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import io

@@ -3,8 +3,6 @@
 Its behavior in a browser is tested in tests/experiment/browser/.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

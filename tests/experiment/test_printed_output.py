@@ -1,7 +1,5 @@
 """Test the experiment's printed output: traces, tables, legends and counterexamples."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import io

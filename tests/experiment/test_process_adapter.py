@@ -1,7 +1,5 @@
 """Test the --process adapter and its enforcement of the JSON protocol."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

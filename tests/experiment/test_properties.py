@@ -1,7 +1,5 @@
 """Test each property at the boundary between holding and being violated."""
 
-from __future__ import annotations
-
 import unittest
 
 from experiment.checker.properties import (

@@ -1,7 +1,5 @@
 """Test the Markdown output of --report."""
 
-from __future__ import annotations
-
 import json
 import unittest
 from typing import Any

@@ -1,7 +1,5 @@
 """Test how results files are compared, formatted, read and written."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import io

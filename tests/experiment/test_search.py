@@ -1,7 +1,5 @@
 """Test the model checker."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Test the five top-level files without the rest of the repository."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Test --store: running the experiment on another store and skipping unsupported parts."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import sys

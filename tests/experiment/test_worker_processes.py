@@ -1,7 +1,5 @@
 """Test the protocol between the parent and its child processes, including failures."""
 
-from __future__ import annotations
-
 import io
 import os
 import sqlite3

@@ -34,7 +34,7 @@ class Node:
     repeat: bool
     fault: str | None
     pause: float
-    children: list["Node"]  # that it calls after it has acted
+    children: list[Node]  # that it calls after it has acted
     is_parallel: bool
     catches: bool  # as a framework does: it calls again after a refusal, and apologizes otherwise
 

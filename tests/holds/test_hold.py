@@ -8,7 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import TimeoutError as FutureTimeoutError
 from contextlib import closing
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import product
 from unittest import mock
 
@@ -58,7 +58,7 @@ class AcquisitionTest(HoldTestCase):
             with self.assertRaises(Taken) as caught, hold("job"):
                 self.fail("acquired a lease that is already held")
         taken = caught.exception
-        remaining = taken.until - datetime.now(timezone.utc)
+        remaining = taken.until - datetime.now(UTC)
         self.assertLess(abs(remaining - timedelta(seconds=60)), timedelta(seconds=TIMEOUT_SECONDS))
         self.assertEqual((taken.name, taken.owner), ("job", worker_id()))
         self.assertRegex(str(taken), r"^'job' is held by '.+:\d+' until 20\d\d-\d\d-\d\d [\d:]{8}$")

@@ -1,7 +1,5 @@
 """Check the commands, options, links, names and figures in the documentation."""
 
-from __future__ import annotations
-
 import ast
 import doctest
 import io

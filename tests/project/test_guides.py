@@ -1,7 +1,5 @@
 """Call the functions that the guides define, and check the manual's generated content."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

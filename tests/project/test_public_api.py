@@ -4,7 +4,7 @@ import pickle
 import pkgutil
 import re
 import unittest
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from importlib.util import find_spec, module_from_spec
 from pathlib import Path
 
@@ -72,7 +72,7 @@ class PublicApiTest(QueueTestCase):
             "ResultUnavailable": ("a", "reason"),
             "LeaseLost": ("a", 1, 2),
             "Superseded": ("a", 1, 1),
-            "Taken": ("a", "owner", datetime.now(timezone.utc)),
+            "Taken": ("a", "owner", datetime.now(UTC)),
             "ToolConflict": ("a", "step", "key", 1, ["body"], True),
         }
         self.assertLessEqual(set(arguments), set(leasekit.__all__))

@@ -1,7 +1,5 @@
 """Run the code in the library guide."""
 
-from __future__ import annotations
-
 import asyncio
 import doctest
 import os

@@ -1,7 +1,5 @@
 """The parallel test runner reports every kind of failure."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import sys

@@ -1,7 +1,5 @@
 """A fixture that tests share lasts exactly as long as their process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

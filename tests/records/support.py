@@ -1,7 +1,5 @@
 """Fixtures for tests of databases that an earlier release wrote."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Migrate queues that earlier releases wrote, and refuse those of later releases."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys

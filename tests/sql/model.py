@@ -19,8 +19,6 @@ Not modelled: the renewal thread (`fence` itself claims an expired lease again),
 one holder, savepoints, the additional check for queue jobs, `forget` and `prune`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from enum import Enum
 from typing import Final, NamedTuple

@@ -2,7 +2,6 @@
 
 import asyncio
 import sqlite3
-import sys
 from contextlib import ExitStack, contextmanager, suppress
 from unittest import mock
 
@@ -264,29 +263,28 @@ class ManualTransactionTest(ContractTest):
         self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
 
 
-if sys.version_info >= (3, 12):  # added the `autocommit` attribute
+class AutocommitOnTest(ManualTransactionTest):
+    def connect(self):
+        return ManualApplication(self.connect_sqlite(self.app_file, autocommit=True))
 
-    class AutocommitOnTest(ManualTransactionTest):
-        def connect(self):
-            return ManualApplication(self.connect_sqlite(self.app_file, autocommit=True))
 
-    class AutocommitOffTest(SqlTestCase):
-        """The connection always has a transaction."""
+class AutocommitOffTest(SqlTestCase):
+    """The connection always has a transaction."""
 
-        def connect(self):
-            return super().connect(autocommit=False)
+    def connect(self):
+        return super().connect(autocommit=False)
 
-        def test_functions_commit_and_a_rejection_rolls_back(self):
-            with self.losing_hold(once=True) as held:
-                self.app.call("seal", held)
-                self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
-                self.assertIs(self.app.write_once(held, "step"), True)
-                self.assertRaisesRegex(ValueError, "used", self.app.write_once, held, "step")
-                cancel("job")
-                self.app.insert("discarded")
-                self.assertRaises(Cancelled, self.app.call, "fence", held)
-                self.app.connection.commit()
-            self.assertEqual(self.items(), ["step"])
+    def test_functions_commit_and_a_rejection_rolls_back(self):
+        with self.losing_hold(once=True) as held:
+            self.app.call("seal", held)
+            self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
+            self.assertIs(self.app.write_once(held, "step"), True)
+            self.assertRaisesRegex(ValueError, "used", self.app.write_once, held, "step")
+            cancel("job")
+            self.app.insert("discarded")
+            self.assertRaises(Cancelled, self.app.call, "fence", held)
+            self.app.connection.commit()
+        self.assertEqual(self.items(), ["step"])
 
 
 class SQLiteTest(SqlTestCase):

@@ -1,7 +1,5 @@
 """Model-check `fence`, `seal` and `record_once` with three holders of one name."""
 
-from __future__ import annotations
-
 import unittest
 from typing import Final
 

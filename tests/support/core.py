@@ -1,7 +1,5 @@
 """Shared test helpers: base classes, fake clocks, and direct access to stored rows."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import importlib
@@ -220,7 +218,7 @@ def mounted_tmpfs(test: unittest.TestCase, folder: Path, options: str) -> Iterat
     mount = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(folder)]
     try:
         subprocess.run(mount, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         test.skipTest("cannot mount a tmpfs")
     try:
         yield folder

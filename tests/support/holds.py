@@ -1,7 +1,5 @@
 """Fixtures for tests of `hold`: a temporary directory, a database and an adjustable clock."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

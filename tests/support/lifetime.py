@@ -1,7 +1,5 @@
 """Fixtures that outlive one test."""
 
-from __future__ import annotations
-
 import atexit
 from contextlib import AbstractContextManager, ExitStack
 from typing import TypeVar
@@ -14,7 +12,7 @@ T = TypeVar("T")
 _stacks: list[ExitStack] = []
 
 
-def keep_until_exit(fixture: AbstractContextManager[T]) -> T:
+def keep_until_exit[T](fixture: AbstractContextManager[T]) -> T:
     """Enter a context manager now, and leave it when this process exits."""
     stack = ExitStack()
     value = stack.enter_context(fixture)

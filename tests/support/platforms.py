@@ -4,8 +4,6 @@ A name is a module, a class or a method in this package. Tests with their own sk
 not listed.
 """
 
-from __future__ import annotations
-
 import os
 import pkgutil
 import tempfile

@@ -1,7 +1,5 @@
 """Fixtures for tests of the job queue."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

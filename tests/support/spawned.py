@@ -1,7 +1,5 @@
 """Entry points for child processes. This module imports little, so that they start quickly."""
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import os

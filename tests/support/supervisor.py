@@ -5,8 +5,6 @@ library, so it does not depend on the code under test. It requires POSIX signals
 to confirm a pause or to find a worker's descendants.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
@@ -17,7 +15,7 @@ from functools import partial
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 from subprocess import Popen
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 TIMEOUT_SECONDS: Final = 60.0  # for each wait; far more than a passing test needs
 POLL_SECONDS: Final = 0.005
@@ -134,7 +132,7 @@ class WorkerProcess:
 W = TypeVar("W", bound=WorkerProcess)
 
 
-class Supervisor(Generic[W]):
+class Supervisor[W: WorkerProcess]:
     """A group of workers, each of which is started by a call to `launch`.
 
     Attributes:

@@ -17,8 +17,6 @@ keep their defaults, because the tests measure what a crash loses. If this proce
 the server keeps running and its temporary directory is left behind.
 """
 
-from __future__ import annotations
-
 from tools.servers.base import Server
 from tools.servers.cli import KINDS, main
 from tools.servers.etcd_server import Etcd, etcd

@@ -1,7 +1,5 @@
 """The lifecycle that all servers share: start, kill, shut down, back up and restore."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -10,7 +8,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from tools.servers.processes import (
     TIMEOUT_SECONDS,
@@ -19,8 +16,6 @@ from tools.servers.processes import (
     run_program,
     wait_for,
 )
-
-ServerT = TypeVar("ServerT", bound="Server")
 
 
 class Server:
@@ -159,7 +154,7 @@ class Server:
 
 
 @contextmanager
-def running(server: ServerT) -> Iterator[ServerT]:
+def running[ServerT: "Server"](server: ServerT) -> Iterator[ServerT]:
     """Start all members, and stop them when the block ends or startup fails."""
     try:
         server.start(*server.members)

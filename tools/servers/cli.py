@@ -1,7 +1,5 @@
 """The command line: run a command against temporary servers."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

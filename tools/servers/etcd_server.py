@@ -1,7 +1,5 @@
 """A temporary etcd cluster."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import shutil
@@ -101,7 +99,7 @@ class Etcd(Server):
     def _ready(self, member: int) -> bool:
         try:  # the health check performs a quorum read
             return _request(self._ports[member], "GET", "/health")["health"] == "true"
-        except (OSError, http.client.HTTPException, ValueError, KeyError):
+        except OSError, http.client.HTTPException, ValueError, KeyError:
             return False
 
 

@@ -1,7 +1,5 @@
 """Allocate and probe ports on the loopback interface."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 from typing import Final

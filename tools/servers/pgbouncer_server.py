@@ -1,7 +1,5 @@
 """A temporary PgBouncer in front of a temporary PostgreSQL server."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """A temporary PostgreSQL server, with optional standbys."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import signal

@@ -1,7 +1,5 @@
 """Find, run and wait for server programs."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -1,7 +1,5 @@
 """Temporary Redis servers."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -15,8 +15,6 @@ All settings are the defaults, except that eviction is disabled as Lock requires
 1 if two processes held the lock, or 0 if only one did.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import pickle
 import sys

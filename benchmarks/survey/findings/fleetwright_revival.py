@@ -7,8 +7,6 @@ Exits with status 1 if the late renewal is accepted before another worker's clai
 it, or 0 otherwise.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

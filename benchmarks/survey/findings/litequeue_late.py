@@ -10,8 +10,6 @@ Later versions, which need Python 3.12 or newer, also require the claim ID.
 Exits with status 1 if C received the message, or 0 otherwise.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 import tempfile

@@ -16,8 +16,6 @@ All settings are the defaults. The script creates procrastinate's tables if they
 with status 1 if the guarantee was violated, or 0 if it held.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -13,8 +13,6 @@ status 1 if the other process acquired the lock, 0 if it did not, or 2 if the lo
 or the other process failed.
 """
 
-from __future__ import annotations
-
 import logging
 import multiprocessing
 import os

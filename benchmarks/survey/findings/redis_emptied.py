@@ -15,8 +15,6 @@ The script starts its own Redis servers, with default settings except that snaps
 Exits with status 1 if it reproduces the behavior, 0 if it does not, or 2 for invalid arguments.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

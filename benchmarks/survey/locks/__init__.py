@@ -4,8 +4,6 @@
 affects only the adapters that use it.
 """
 
-from __future__ import annotations
-
 import importlib
 from pathlib import Path
 from typing import ClassVar, Final

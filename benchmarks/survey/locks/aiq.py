@@ -1,14 +1,12 @@
 """Adapters for aiq-runtime's leased effects, with one SQLite file per subscription."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Coroutine
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from pathlib import Path
 from threading import Thread
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from aiq import (  # type: ignore[import-untyped]
     AgentDefinition,
@@ -22,8 +20,6 @@ from aiq import (  # type: ignore[import-untyped]
 )
 
 from . import Lock
-
-Result = TypeVar("Result")
 
 AGENT: Final = "survey"
 REQUEST: Final = "WorkRequested"
@@ -51,11 +47,11 @@ class Effects(Lock):
         self.loop = asyncio.new_event_loop()
         Thread(target=self.loop.run_forever, daemon=True).start()
 
-    def start(self, coroutine: Coroutine[Any, Any, Result]) -> Future[Result]:
+    def start[Result](self, coroutine: Coroutine[Any, Any, Result]) -> Future[Result]:
         """Start it on the loop, which goes on between two calls."""
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop)
 
-    def run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+    def run[Result](self, coroutine: Coroutine[Any, Any, Result]) -> Result:
         """Run it to its end."""
         return self.start(coroutine).result()
 

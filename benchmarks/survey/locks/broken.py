@@ -1,7 +1,5 @@
 """Deliberately broken locks that show that the tests can detect failures. Do not use them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Adapters for diskcache's `Lock` recipe, on a cache in the shared directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from diskcache import Cache  # type: ignore[import-untyped]

@@ -3,8 +3,6 @@
 etcd enforces a minimum lease duration of two seconds.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import os

@@ -1,7 +1,5 @@
 """Adapters for fencekit: a lock with fencing tokens and a write gate on one Redis server."""
 
-from __future__ import annotations
-
 import os
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adapters for the filelock package, with lock files in the shared directory."""
 
-from __future__ import annotations
-
 import warnings
 from pathlib import Path
 

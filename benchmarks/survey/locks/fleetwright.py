@@ -1,7 +1,5 @@
 """Adapter for fleetwright, which leases units of work stored in one SQLite file."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Adapters for huey's task lock, on SQLite and on Redis."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Adapter for litequeue, with one SQLite file per queue as the library recommends."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from litequeue import LiteQueue, Message  # type: ignore[import-untyped]

@@ -1,7 +1,5 @@
 """Adapters for mithril-locks, on Redis and on SQLite."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any, ClassVar

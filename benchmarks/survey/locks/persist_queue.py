@@ -1,7 +1,5 @@
 """Adapters for persist-queue's `SQLiteAckQueue`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, ClassVar
 

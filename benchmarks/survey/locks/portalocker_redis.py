@@ -1,7 +1,5 @@
 """Adapters for portalocker's `RedisLock`, which is implemented as a pub/sub subscription."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """Adapters for PostgreSQL advisory locks and row locks, through psycopg 3."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psycopg

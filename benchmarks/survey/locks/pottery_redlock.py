@@ -1,7 +1,5 @@
 """Adapter for pottery's `Redlock`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,13 +1,10 @@
 """Adapter for the procrastinate job queue on PostgreSQL, with its documented stalled-job retry."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import procrastinate
 from procrastinate.jobs import Job, Status
@@ -17,7 +14,6 @@ from . import Lock
 HEARTBEAT = 2.0  # seconds; a third of the next, as by default
 STALLED = 6.0  # seconds without a heartbeat
 
-_T = TypeVar("_T")
 
 app = procrastinate.App(connector=procrastinate.PsycopgConnector(min_size=1, max_size=8))
 
@@ -53,10 +49,10 @@ class Loop:
         threading.Thread(target=self.loop.run_forever, daemon=True).start()
         self.run(app.open_async())
 
-    def run(self, call: Awaitable[_T]) -> _T:
+    def run[T](self, call: Awaitable[T]) -> T:
         """Run a call there to its end."""
 
-        async def awaited() -> _T:
+        async def awaited() -> T:
             return await call
 
         return asyncio.run_coroutine_threadsafe(awaited(), self.loop).result()
@@ -90,7 +86,7 @@ class Procrastinate(Lock):
         self.turn: Turn | None = None
 
     @classmethod
-    def run(cls, call: Awaitable[_T]) -> _T:
+    def run[T](cls, call: Awaitable[T]) -> T:
         """Run a call beside the workers."""
         if Procrastinate.loop is None:
             Procrastinate.loop = Loop()

@@ -1,7 +1,5 @@
 """Adapter for python-redis-lock."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

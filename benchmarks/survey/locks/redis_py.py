@@ -1,7 +1,5 @@
 """Adapter for the lock included in redis-py."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

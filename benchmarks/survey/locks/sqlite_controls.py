@@ -4,8 +4,6 @@ They differ only in how long a connection stays open. A file read or a fork can 
 file locks only while a connection is open.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adapters for this project: `leases.py` and the equivalent stores in `leasekit`."""
 
-from __future__ import annotations
-
 import importlib
 import time
 from pathlib import Path

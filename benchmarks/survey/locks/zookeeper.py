@@ -1,7 +1,5 @@
 """Adapters for kazoo's ZooKeeper lock recipe."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from pathlib import Path

@@ -1,10 +1,8 @@
 """One holder's access to a saver: seal once, and fence each write."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from leasekit.agents import langgraph_internals as internals
 from leasekit.agents.graphs.savers import KnownSaver
@@ -22,8 +20,9 @@ from leases import LeaseLost
 
 USE_SNAPSHOT: Final = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"
 
-_Result = TypeVar("_Result")
-Write = Callable[[Adapter, Any], Awaitable[_Result]]  # also takes a saver with that connection
+type Write[Result] = Callable[
+    [Adapter, Any], Awaitable[Result]
+]  # also takes a saver with that connection
 
 
 class FencedAccess:
@@ -44,19 +43,19 @@ class FencedAccess:
         if not self._is_sealed:
             await self._run_to_its_end(self._seal)
 
-    async def write(
+    async def write[Result](
         self,
-        operation: Write[_Result],
+        operation: Write[Result],
         *,
         on_admission: Callable[[], None] = lambda: None,
         needs_snapshot: bool = False,
-    ) -> _Result:
+    ) -> Result:
         """Call `operation` inside a fenced transaction.
 
         `on_admission` is called once no decision of a tool can prevent the write.
         """
 
-        async def write() -> _Result:
+        async def write() -> Result:
             on_admission()
             if decision := self._gate.run_call_checks():  # a task can end without any result
                 raise decision
@@ -73,12 +72,12 @@ class FencedAccess:
         if rule := self._work.states.get(ReplayRule):
             rule.check_checkpoint(start)
 
-    async def _run_to_its_end(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def _run_to_its_end[Result](self, operation: Callable[[], Awaitable[Result]]) -> Result:
         """A cancellation could leave a transaction open on a connection that other jobs share."""
         calls, is_async = self._gate.calls, self.saver.is_async
         self._gate.check_process()
 
-        async def run() -> _Result:
+        async def run() -> Result:
             call = ActiveCall(calls)
             with call.running(is_async=is_async):
                 await self._check_may_write(call)
@@ -101,14 +100,14 @@ class FencedAccess:
         )
         self._is_sealed = True
 
-    async def _write(self, operation: Write[_Result], needs_snapshot: bool) -> _Result:
-        async def fence_and_write(adapter: Adapter, saver: Any) -> _Result:
+    async def _write[Result](self, operation: Write[Result], needs_snapshot: bool) -> Result:
+        async def fence_and_write(adapter: Adapter, saver: Any) -> Result:
             if needs_snapshot and not self.saver.is_sqlite:
                 await adapter.execute(USE_SNAPSHOT, {})
             await protocol.fence_own_transaction(adapter, self._held)
             return await operation(adapter, saver)
 
-        async def commit(adapter: Adapter, saver: Any) -> _Result:
+        async def commit(adapter: Adapter, saver: Any) -> Result:
             return await adapter.run_in_transaction(partial(fence_and_write, adapter, saver))
 
         return await self.saver.call(commit)

@@ -5,8 +5,6 @@ cannot write unfenced. Its class has only the methods that the saver implements,
 LangGraph detects a capability.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import aclosing

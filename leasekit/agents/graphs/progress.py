@@ -1,7 +1,5 @@
 """Remember how far a holder's graphs are saved, which tells whether a retry would skip a task."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ A saver reaches its database only through its attribute `conn`, under its attrib
 with other values for those two therefore writes in a transaction of our choice.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import inspect
@@ -13,7 +11,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from leasekit.sql.adapters import adapt
 from leasekit.sql.adapters.base import Adapter
@@ -38,8 +36,6 @@ KINDS: Final = {
 }
 POOL_PACKAGE: Final = "psycopg_pool"
 DRIVER_PACKAGES: Final = frozenset(("sqlite3", "aiosqlite", "psycopg", POOL_PACKAGE))
-
-_Result = TypeVar("_Result")
 
 
 class KnownSaver:
@@ -67,7 +63,7 @@ class KnownSaver:
             with self._lock:
                 self.original.setup()
 
-    async def call(self, operation: Callable[[Adapter, Any], Awaitable[_Result]]) -> _Result:
+    async def call[Result](self, operation: Callable[[Adapter, Any], Awaitable[Result]]) -> Result:
         """Call `operation` with a reserved connection, and a copy of the saver that uses only it.
 
         An asynchronous one runs on another event loop. A node can block the caller's, even to wait

@@ -1,7 +1,5 @@
 """Hold a thread's lease for a job, with its worker's session and renewal thread."""
 
-from __future__ import annotations
-
 import copy
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What a turn that has stopped leaves for the job that resumes it, and what that job may do."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial

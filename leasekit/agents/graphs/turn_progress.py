@@ -1,7 +1,5 @@
 """Follow the runs and the writes of one attempt at a turn, and refuse a run that would guess."""
 
-from __future__ import annotations
-
 import threading
 import time
 from asyncio import CancelledError

@@ -3,8 +3,6 @@
 Each statement runs in a transaction that the thread's lease has fenced, except for a first look.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple

@@ -9,8 +9,6 @@ An answer that fails its question's `response_schema` stays in the row, so that 
 again. The question stays open for the next job.
 """
 
-from __future__ import annotations
-
 import threading
 from asyncio import CancelledError
 from collections import defaultdict

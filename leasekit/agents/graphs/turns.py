@@ -5,8 +5,6 @@ other turns in between, for example after a crash. A row in `leases_operation` r
 has had the thread, so that it can tell that another one has superseded it.
 """
 
-from __future__ import annotations
-
 from asyncio import CancelledError
 from collections.abc import Coroutine
 from functools import partial

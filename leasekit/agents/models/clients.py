@@ -4,8 +4,6 @@ They override `send` instead of replacing the transport, which would disable the
 environment and the options of the connection pool.
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import socket

@@ -1,7 +1,5 @@
 """Find the credentials of a failed request, which a server or the HTTP library can quote."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

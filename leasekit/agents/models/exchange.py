@@ -1,12 +1,10 @@
 """Answer one HTTP request from a recording, or send it and record its response."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from leasekit.agents.models.failed_requests import CANCELLED
 from leasekit.agents.models.model_call import ModelCall
@@ -15,8 +13,6 @@ from leasekit.agents.models.relay import Relay
 from leasekit.agents.models.replies import EventStream
 from leasekit.agents.models.stored_replies import Reply, ReplyBuffer, unpack
 from leasekit.records.steps.stored_format import Refusal
-
-_Result = TypeVar("_Result")
 
 DECODED_HEADERS: Final = b"content-encoding", b"content-length"  # wrong for a decoded body
 
@@ -161,7 +157,7 @@ class Exchange:
         relayed.elapsed = timedelta()
         return relayed
 
-    async def _watch(self, operation: Awaitable[_Result]) -> _Result:
+    async def _watch[Result](self, operation: Awaitable[Result]) -> Result:
         """Note an exception of the HTTP library, or a cancellation, before the reply's end."""
         try:
             return await operation

@@ -7,8 +7,6 @@ A framework can pass a sub-agent's exception to the parent's model, which apolog
 start that sub-agent again, which then acts on new replies.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Apply the options of a client: which requests it records, and what it compares of them."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

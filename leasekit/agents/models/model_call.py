@@ -4,8 +4,6 @@ The caller sends the request in between, and can pass a stream on while it arriv
 coroutines that suspend only for an asynchronous client; see `run_synchronously`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

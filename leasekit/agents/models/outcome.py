@@ -1,7 +1,5 @@
 """Decide whether a response is a reply to record, a failure, or in an unknown format."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from leasekit.agents.models import replies, requests

@@ -12,8 +12,6 @@ A request that merely follows a failure can belong to a parallel agent or to a b
 Replaying that failure would keep the job from ever finishing.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Pass a response's body to its caller, but hold back its end until the reply is committed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

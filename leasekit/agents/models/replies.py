@@ -3,8 +3,6 @@
 This module knows the reply formats of OpenAI and Anthropic.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, Final

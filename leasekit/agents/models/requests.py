@@ -8,8 +8,6 @@ the agent can act on a second reply.
 This module knows the request formats of OpenAI and Anthropic.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

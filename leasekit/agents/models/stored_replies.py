@@ -3,8 +3,6 @@
 A stream can be hundreds of times larger than its stored form, so it is only expanded in chunks.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

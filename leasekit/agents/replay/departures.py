@@ -9,8 +9,6 @@ The job with the answer runs the node again. If its request differs, it gets ano
 has acted yet, so the replay rule allows that.
 """
 
-from __future__ import annotations
-
 from leasekit.agents.replay.recording import Place, Recording
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
 from leasekit.records.steps.stored_format import INHERITED_EPOCH

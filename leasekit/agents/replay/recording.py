@@ -7,8 +7,6 @@ and each takes a numbered step of that family. The step stores digests of the pa
 A reply also stores the failures that it has answered, so that a replay meets them again.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping

@@ -6,8 +6,6 @@ If the guardrail's reply came first, it could stop the agent. Recorded replies t
 retry the agent could act first. A replay therefore waits for the reply that preceded it.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -16,8 +16,6 @@ and not while other code does.
 LangGraph has no public hook for this, so the module wraps parts of a task's `Scratchpad`.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 import threading

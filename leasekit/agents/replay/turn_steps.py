@@ -11,8 +11,6 @@ steps, and uses each only in its own task: when a loop returns to the node, its 
 During a turn, each step therefore has a *mark* for each task that has called it.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

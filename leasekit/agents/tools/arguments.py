@@ -4,8 +4,6 @@
 stores digests of that text, so changing a formula would repeat the calls of unfinished jobs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal
@@ -170,7 +168,7 @@ def _to_plain(value: Any) -> object:
         return items if isinstance(value, deque) else sorted(items, key=_dump)
     if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
         # One instant is one step, whatever its offset.
-        return value.astimezone(datetime.timezone.utc).isoformat().replace("+00:00", "Z")
+        return value.astimezone(datetime.UTC).isoformat().replace("+00:00", "Z")
     if isinstance(value, (datetime.date, datetime.time)):
         return value.isoformat()
     if isinstance(value, decimal.Decimal) and value.is_finite():

@@ -4,8 +4,6 @@
 synchronous decorator. This proxy shows a framework the code object of an `async def` instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from types import MethodType
 from typing import Any, Final

@@ -11,8 +11,6 @@ generate an argument. The tool's signature shows none of these, so this module r
 the traceback and the stack.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Callable, Mapping

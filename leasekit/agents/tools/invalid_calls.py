@@ -9,8 +9,6 @@ If the node or the enclosing call ends without a valid call, the error decides t
 result is recorded.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Collection, Mapping
 from contextvars import copy_context

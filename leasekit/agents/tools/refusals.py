@@ -1,7 +1,5 @@
 """Store the exception of a refused tool call, so that a replay leads the framework the same way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

@@ -3,8 +3,6 @@
 The annotation is the only source of types: nothing is unpickled, or imported by a stored name.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal
@@ -21,6 +19,7 @@ from enum import Enum
 from functools import cached_property, reduce
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, cast, get_args, get_origin
+lazy from zoneinfo import ZoneInfo
 
 from leasekit.agents.tools.arguments import (
     find_unset,
@@ -139,7 +138,7 @@ def _new_adapter(kind: Any) -> Any:
     """Return None unless pydantic 2 is installed."""
     try:
         adapter_class = importlib.import_module("pydantic").TypeAdapter  # optional
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return None
     return adapter_class(kind)
 
@@ -214,7 +213,7 @@ def _is_same(one: Any, other: Any) -> bool:
     if isinstance(one, dict):
         return _is_same(set(one), set(other)) and all(_is_same(one[key], other[key]) for key in one)
     if isinstance(one, (list, tuple)):
-        return len(one) == len(other) and all(map(_is_same, one, other))
+        return len(one) == len(other) and all(map(_is_same, one, other, strict=True))
     if isinstance(one, (set, frozenset)):
         return {(type(each), each) for each in one} == {(type(each), each) for each in other}
     return bool(one == other)
@@ -225,7 +224,7 @@ def _contains(new: Any, stored: Any) -> bool:
     if isinstance(new, dict) and isinstance(stored, dict):
         return all(key in new and _contains(new[key], stored[key]) for key in stored)
     if isinstance(new, list) and isinstance(stored, list) and len(new) == len(stored):
-        return all(map(_contains, new, stored)) or sorted(map(repr, new)) == sorted(
+        return all(map(_contains, new, stored, strict=False)) or sorted(map(repr, new)) == sorted(
             map(repr, stored)
         )
     return bool(new == stored)
@@ -250,8 +249,6 @@ def _find_omitted(value: object) -> Omitted:
 def _restore_omitted(value: Any, omitted: Omitted, path: str = "") -> Any:
     """Complete a value that was built from JSON, in place where its parts can be changed."""
     if path in omitted and isinstance(value, datetime.datetime) and value.tzinfo:
-        from zoneinfo import ZoneInfo  # slow to import
-
         with suppress(OverflowError):  # as for `datetime.max`
             return value.astimezone(ZoneInfo(*omitted[path]))
     if path in omitted and is_model(value):

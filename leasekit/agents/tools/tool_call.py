@@ -1,7 +1,5 @@
 """One call of a tool: an effect that can decide the attempt, and outlive its caller."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from leasekit.agents.replay.holder import replay_of
@@ -21,6 +19,7 @@ from leasekit.records.steps.stored_format import Refusal, strip_prefix
 from leasekit.util.context import new_variable
 from leasekit.util.text import MAX_REASON_LENGTH
 from leases import LeaseLost
+lazy from leasekit.agents.protected_task import ProtectedTask
 
 DECISIONS: Final = Retry, GiveUp, EffectUnknown, EffectResultUnavailable, LeaseLost
 OVERDUE_ADVICE: Final = ", because it was overdue; a longer `limit` or grace period lets it finish"
@@ -53,8 +52,6 @@ class ToolCall(FunctionCall):
 
     async def perform_in_task(self) -> Any:
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
-        from leasekit.agents.protected_task import ProtectedTask  # slow to import
-
         self.site.require(self._find_owed_step)  # the task may never run
         task = ProtectedTask(self.coroutine, self.calls)
         self.cancel = task.cancel

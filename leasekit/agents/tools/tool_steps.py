@@ -8,8 +8,6 @@ A step has only the function's name and its arguments. A replay would therefore 
 the second mailbox, and leave the switch off.
 """
 
-from __future__ import annotations
-
 from functools import cached_property, partial
 from typing import Final, NamedTuple
 

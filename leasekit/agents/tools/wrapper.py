@@ -1,12 +1,10 @@
 """`Held.tool`: wrap a function, so that a framework sees a tool and each call is an effect."""
 
-from __future__ import annotations
-
 import inspect
-import sys
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
+lazy from annotationlib import Format, get_annotations
 
 from leasekit.agents import langgraph_internals as internals
 from leasekit.agents.replay.holder import new_call_site
@@ -96,11 +94,8 @@ def make_shared_tool(
 
 def _inspect(function: AnyFunction) -> tuple[inspect.Signature, dict[str, Any]]:
     """Return the signature and the annotations, even if those name types that do not exist."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations
-
-        signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
-        return signature, get_annotations(function, format=Format.FORWARDREF)
+    signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+    return signature, get_annotations(function, format=Format.FORWARDREF)
     return inspect.signature(function), getattr(function, "__annotations__", {})
 
 

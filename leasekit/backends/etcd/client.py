@@ -5,8 +5,6 @@ etcd's response, raises `EtcdError` if it certainly had no effect, or raises `Do
 write that may have taken effect.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -16,7 +14,7 @@ import time
 from datetime import timedelta
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from leasekit.errors import EtcdError
@@ -24,7 +22,6 @@ from leases import check_name, raise_if_interrupt, to_seconds
 
 __all__ = ["Client", "Doubt", "EtcdError"]
 
-_Self = TypeVar("_Self", bound="Client")
 
 DEFAULT_PORT: Final = 2379
 MIN_TIMEOUT_SECONDS: Final = 0.5  # leaves time for the network
@@ -101,7 +98,7 @@ class Client:
             self._is_closed = True
             self._http.close()
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__[Self: "Client"](self: Self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

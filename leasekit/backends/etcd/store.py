@@ -1,13 +1,11 @@
 """The public lease table and fenced sink on etcd."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from leasekit.backends.etcd.client import Client, Doubt, EtcdError
 from leases import (
@@ -27,20 +25,17 @@ from leases import (
     raise_if_interrupt,
 )
 
-_Result = TypeVar("_Result")
-_Row = TypeVar("_Row", LeaseRow, SinkRow)
-
 PAGE_ROWS: Final = 10  # etcd limits a response only by row count, and one value can be 1.5 MiB
 LARGE_RANGE_ROWS: Final = 200
 
 
-class _EtcdTable(Client, Generic[_Row]):
+class _EtcdTable[RowT: (LeaseRow, SinkRow)](Client):
     """Stores each row under one key, and updates it by compare-and-swap."""
 
     _table_name: str
-    _row_type: type[_Row]
+    _row_type: type[RowT]
 
-    def get(self, resource: str) -> _Row | None:
+    def get(self, resource: str) -> RowT | None:
         """Return the resource's row, or None if it has none.
 
         Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
@@ -49,7 +44,7 @@ class _EtcdTable(Client, Generic[_Row]):
         row, _revision, _write_id = self._read(resource, self._start_call())
         return row
 
-    def rows(self) -> Iterator[_Row]:
+    def rows(self) -> Iterator[RowT]:
         """Iterate over all rows, ordered by resource.
 
         Same contract as `rows` in `leases`. Rows are fetched 10 at a time, so the result is not a
@@ -75,9 +70,9 @@ class _EtcdTable(Client, Generic[_Row]):
                 start = end
                 prefix_length -= 1
 
-    def _update(
-        self, resource: str, decide: Callable[[_Row | None], tuple[_Result, _Row | None]]
-    ) -> _Result:
+    def _update[Result](
+        self, resource: str, decide: Callable[[RowT | None], tuple[Result, RowT | None]]
+    ) -> Result:
         """Read a row and replace it, starting again if another client changes it in between.
 
         `decide` receives the row, and returns the call's result and the row to write, if any.
@@ -121,7 +116,7 @@ class _EtcdTable(Client, Generic[_Row]):
                     raise OutcomeUnknown(f"{resource!r}: {error}") from error
                 raise
 
-    def _swap_request(self, row: _Row, revision: int, write_id: str) -> dict[str, object]:
+    def _swap_request(self, row: RowT, revision: int, write_id: str) -> dict[str, object]:
         """Return a request that stores `row` and `write_id` if the key still has `revision`."""
         key = _base64(self._key(row.resource))
         fields = {name: value for name, value in row._asdict().items() if name != "resource"}
@@ -131,7 +126,7 @@ class _EtcdTable(Client, Generic[_Row]):
             "success": [{"request_put": {"key": key, "value": _base64(text)}}],
         }
 
-    def _read(self, resource: str, deadline: float) -> tuple[_Row | None, int, str]:
+    def _read(self, resource: str, deadline: float) -> tuple[RowT | None, int, str]:
         """Return a row, its key's revision (0 if it is missing) and the ID of its last write."""
         pairs = self._request("range", {"key": _base64(self._key(resource))}, deadline).get("kvs")
         if not pairs:
@@ -139,7 +134,7 @@ class _EtcdTable(Client, Generic[_Row]):
         row, write_id = self._parse(pairs[0])
         return row, int(pairs[0]["mod_revision"]), write_id
 
-    def _parse(self, pair: dict[str, str]) -> tuple[_Row, str]:
+    def _parse(self, pair: dict[str, str]) -> tuple[RowT, str]:
         key = b64decode(pair["key"])
         try:
             fields = json.loads(b64decode(pair["value"]))

@@ -1,12 +1,10 @@
 """What the lease table and the sink share: opening, closing, reading and locking rows."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import psycopg
 from psycopg.rows import TupleRow
@@ -18,9 +16,6 @@ from leasekit.backends.postgres.timeouts import clamp_timeout
 from leasekit.backends.postgres.user_block import UserBlock
 from leases import LeaseRow, LeasesError, SinkRow, check_name
 
-_Result = TypeVar("_Result")
-_Row = TypeVar("_Row", LeaseRow, SinkRow)
-
 MAX_LOCK_ATTEMPTS: Final = 5  # a row that disappears this often is hidden, not deleted
 # Concurrent CREATE ... IF NOT EXISTS statements can fail, so they take this lock first.
 LOCK_FOR_CREATE: Final = "SELECT pg_advisory_xact_lock(7809632219779425)"
@@ -31,7 +26,7 @@ ORDER BY attnum
 """
 
 
-class PostgresTable(Generic[_Row]):
+class PostgresTable[RowT: (LeaseRow, SinkRow)]:
     """A table with one row for each resource. The constructor creates it if it is missing.
 
     Args:
@@ -41,7 +36,7 @@ class PostgresTable(Generic[_Row]):
             psycopg's exceptions.
     """
 
-    _row_type: type[_Row]
+    _row_type: type[RowT]
     _table_name: str
     _create_sql: str
     _insert_sql: str
@@ -100,7 +95,7 @@ class PostgresTable(Generic[_Row]):
         rows = self._execute(LIST_COLUMNS, (self._manager.schema, self._table_name))
         return tuple(name for (name,) in rows)
 
-    def get(self, resource: str) -> _Row | None:
+    def get(self, resource: str) -> RowT | None:
         """Return the resource's row, or None if it has none.
 
         Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
@@ -108,7 +103,7 @@ class PostgresTable(Generic[_Row]):
         check_name("resource", resource)
         return self._transact(lambda: self._fetch_row(self._get_sql, resource), commit=False)
 
-    def rows(self) -> Iterator[_Row]:
+    def rows(self) -> Iterator[RowT]:
         """Iterate over all rows, ordered by resource.
 
         Same contract as `rows` in `leases`. Rows are fetched 100 at a time and no lock is held in
@@ -152,12 +147,12 @@ class PostgresTable(Generic[_Row]):
                 "guard() or transaction() block; make this call after the block ends"
             )
 
-    def _transact(self, operation: Callable[[], _Result], *, commit: bool = True) -> _Result:
+    def _transact[Result](self, operation: Callable[[], Result], *, commit: bool = True) -> Result:
         with self._translate_errors():
             self._check_usable()
             return self._run(operation, commit=commit)
 
-    def _run(self, operation: Callable[[], _Result], *, commit: bool = True) -> _Result:
+    def _run[Result](self, operation: Callable[[], Result], *, commit: bool = True) -> Result:
         needs_writable = commit or self._reads_need_writable
         usual = self._manager
         try:
@@ -175,17 +170,17 @@ class PostgresTable(Generic[_Row]):
             schema = schema.replace("%", "%%")
         return self._manager.execute(statement.replace("{schema}", schema), values)
 
-    def _fetch_row(self, query: str, resource: str) -> _Row | None:
+    def _fetch_row(self, query: str, resource: str) -> RowT | None:
         row = self._execute(query, (resource,)).fetchone()
         return None if row is None else self._row_type._make(row)
 
-    def _read_page(self, after: str) -> list[_Row]:
+    def _read_page(self, after: str) -> list[RowT]:
         rows = self._transact(
             lambda: self._execute(self._page_sql, (after,)).fetchall(), commit=False
         )
         return [self._row_type._make(row) for row in rows]
 
-    def _insert_or_lock(self, new_row: _Row, *, exists: bool = False) -> _Row | None:
+    def _insert_or_lock(self, new_row: RowT, *, exists: bool = False) -> RowT | None:
         """Insert `new_row` and return None, or lock and return the resource's existing row.
 
         The insert waits for another transaction's uncommitted insert. It is skipped if the caller

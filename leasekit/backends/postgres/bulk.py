@@ -1,7 +1,5 @@
 """Split a change of many names into pieces, each of which fits in a statement's timeout."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from itertools import zip_longest

@@ -23,8 +23,6 @@ one up to MAX_SLOW_FACTOR times as long, and that of a statement up to MAX_SLOW_
 The client waits RESPONSE_MARGIN_SECONDS longer than the statement's limit for a silent server.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import threading
@@ -32,7 +30,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
-from typing import Concatenate, Final, ParamSpec, TypeVar
+from typing import Concatenate, Final
 
 import psycopg
 from psycopg.pq import Escaping, TransactionStatus
@@ -83,8 +81,6 @@ from leasekit.backends.postgres.timeouts import (
 from leases import OutcomeUnknown
 
 Statement = tuple[str, NamedValues]
-_Result = TypeVar("_Result")
-_Arguments = ParamSpec("_Arguments")
 
 
 BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
@@ -104,15 +100,15 @@ RECONNECT_SQLSTATES: Final = (*WRONG_SESSION_SQLSTATES, "08", "0A000")
 INTERRUPTED: Final = "a call from a signal handler or a finalizer has rolled back this transaction"
 
 
-def _busy(
-    method: Callable[Concatenate[ConnectionManager, _Arguments], _Result],
-) -> Callable[Concatenate[ConnectionManager, _Arguments], _Result]:
+def _busy[**Arguments, Result](
+    method: Callable[Concatenate[ConnectionManager, Arguments], Result],
+) -> Callable[Concatenate[ConnectionManager, Arguments], Result]:
     """Set `is_busy` during a method. An interrupt could skip the exit of a context manager."""
 
     @wraps(method)
     def call(
-        manager: ConnectionManager, /, *args: _Arguments.args, **kwargs: _Arguments.kwargs
-    ) -> _Result:
+        manager: ConnectionManager, /, *args: Arguments.args, **kwargs: Arguments.kwargs
+    ) -> Result:
         was_busy = manager.is_busy
         try:
             manager.is_busy = True
@@ -257,14 +253,14 @@ class ConnectionManager:
     # ---- Beginning a transaction
 
     @_busy
-    def run(
+    def run[Result](
         self,
-        operation: Callable[[], _Result],
+        operation: Callable[[], Result],
         timeout_seconds: float,
         *,
         commit: bool = True,
         needs_writable: bool = True,
-    ) -> _Result:
+    ) -> Result:
         """Call `operation` in a transaction. A read needs no commit, whose reply could be lost."""
         try:
             self.begin(BEGIN, timeout_seconds, needs_writable=needs_writable)

@@ -3,8 +3,6 @@
 A compare-and-swap becomes SQL that is the same for any batch, so that it can be prepared.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import cache

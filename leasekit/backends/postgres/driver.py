@@ -4,15 +4,13 @@ A server is specified by a URL or libpq connection string. Parameters that it om
 libpq's environment variables and defaults.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re
 import selectors
 from collections.abc import Callable, Generator
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
@@ -33,7 +31,6 @@ __all__ = [
     "psycopg",
 ]
 
-_Result = TypeVar("_Result")
 
 Selector: Final = getattr(selectors, "PollSelector", selectors.SelectSelector)  # needs no setup
 ENDED: Final = (
@@ -135,7 +132,7 @@ class Connection(psycopg.Connection[TupleRow]):
         if getpid() == self._pid:  # psycopg would warn a forked child to close the connection
             super().__del__()
 
-    def wait(self, gen: Generator[Any, Any, _Result], *args: Any, **kwargs: Any) -> _Result:
+    def wait[Result](self, gen: Generator[Any, Any, Result], *args: Any, **kwargs: Any) -> Result:
         """Run a psycopg operation, unless it stalls for `limit` seconds. Called by psycopg.
 
         The client enforces this timeout because a hung server cannot enforce its own.
@@ -154,9 +151,9 @@ class Connection(psycopg.Connection[TupleRow]):
                 raise psycopg.ProgrammingError(ENDED) from None
             raise
 
-    def _with_timeout(
-        self, operation: Generator[Any, Any, _Result]
-    ) -> Generator[Any, Any, _Result]:
+    def _with_timeout[Result](
+        self, operation: Generator[Any, Any, Result]
+    ) -> Generator[Any, Any, Result]:
         """Drive a psycopg generator, which yields the socket events that it is waiting for."""
         yield from ()  # psycopg has nothing left to wait for, but cancels the query on Ctrl-C
         try:
@@ -166,7 +163,7 @@ class Connection(psycopg.Connection[TupleRow]):
             self.close()
             raise Unanswered(f"no response from the server within {self.limit:g} s")
         except StopIteration as stop:
-            result: _Result = stop.value
+            result: Result = stop.value
             return result
 
     def has_input(self) -> bool:

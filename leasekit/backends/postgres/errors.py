@@ -1,7 +1,5 @@
 """Translate psycopg's exceptions to `ServerError` and its subclasses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -5,8 +5,6 @@ order, they cannot deadlock. A job's turn comes from its number and from the tim
 added, so a list that has to be sorted first reserves its numbers, and uses one time for all jobs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final

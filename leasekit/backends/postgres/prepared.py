@@ -5,8 +5,6 @@ for each statement. A prepared statement belongs to a server session, which a po
 only a direct connection has any.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Mapping

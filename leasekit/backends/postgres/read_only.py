@@ -4,8 +4,6 @@ A switchover closes the old primary with `default_transaction_read_only`, which 
 overrides. That is right only if the setting belongs to one role or client.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import psycopg

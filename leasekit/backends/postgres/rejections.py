@@ -4,13 +4,12 @@ A server's rejection has a SQLSTATE, and its message may be translated. The erro
 have no SQLSTATE, and PgBouncer gives all of its own the same one. Their messages are in English.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import time
 from selectors import EVENT_READ, EVENT_WRITE, DefaultSelector
 from typing import Final
+lazy import ctypes
 
 import psycopg
 from psycopg.pq import PollingStatus
@@ -117,8 +116,6 @@ def _read_sqlstate(conninfo: str) -> str:
 
 def _request_verbose_errors(pgconn: PGconn) -> None:
     """Call the libpq that psycopg has loaded. Raise AttributeError if it cannot be reached."""
-    import ctypes  # slow to import
-
     module = sys.modules[type(pgconn).__module__]
     # Except on Windows, a library also provides the functions of those that it links to.
     libpq = module.impl.pq if psycopg.pq.__impl__ == "python" else ctypes.CDLL(module.__file__)

@@ -7,11 +7,10 @@ the role has a policy with `USING (true)`, or sees a job under `FOR ALL` policie
 column.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 from typing import Final, Literal
+lazy import logging
 
 from leasekit.backends.base import QUEUE_TABLE, Query, Row, Session, Snapshot
 from leasekit.backends.retry import is_transient
@@ -93,8 +92,6 @@ def _sees_a_job(read: Callable[[Query], Snapshot]) -> bool:
 
 @cache  # once for each role
 def _warn_of_condition(role: str) -> None:
-    import logging  # slow to import
-
     logging.getLogger("leasekit").warning(
         "row-level security may hide jobs from role %r, or keep it from claiming them; check the "
         "conditions of the policies on %s, or give the role one with USING (true)",

@@ -5,8 +5,6 @@ used `public`, so tables in `public` count even if the path does not reach them.
 schema beside them would let two workers hold the same name.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Row

@@ -1,9 +1,7 @@
 """A lease table that stores deadlines by the server's clock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from leasekit.backends.base import clock
 from leasekit.backends.postgres.connection import BEGIN, COMMIT, Statement
@@ -15,8 +13,6 @@ JITTER_MS: Final = 100  # latency can make equal clocks appear to differ by this
 GET_LEASE: Final = render_sql("""
 {frequent} SELECT resource, owner, epoch, deadline, result FROM lease WHERE resource = {resource}
 """)
-
-_HasDeadline = TypeVar("_HasDeadline", Lease, LeaseRow)
 
 
 class ServerClockLeases(LeaseOperations):
@@ -76,7 +72,7 @@ class ServerClockLeases(LeaseOperations):
         for row in super().rows():
             yield self._to_local(row)
 
-    def _to_local(self, lease: _HasDeadline) -> _HasDeadline:
+    def _to_local[HasDeadline: (Lease, LeaseRow)](self, lease: HasDeadline) -> HasDeadline:
         if lease.deadline == 0:  # released
             return lease
         return lease._replace(deadline=max(0, lease.deadline - self._latest_offset()))

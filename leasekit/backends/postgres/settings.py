@@ -4,8 +4,6 @@ They are sent every time, because user SQL can change a session's settings and a
 sessions. As one constant statement, they can be prepared.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The public lease table and fenced sink on PostgreSQL."""
 
-from __future__ import annotations
-
 import secrets
 import sys
 import weakref
@@ -9,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psycopg
 from psycopg import sql
@@ -33,8 +31,6 @@ from leases import (
     to_seconds,
 )
 
-_Row = TypeVar("_Row", LeaseRow, SinkRow)
-_Self = TypeVar("_Self", bound="_StandaloneTable[Any]")
 _Block = AbstractContextManager[psycopg.Connection[TupleRow]]
 
 CREATE_SCHEMAS: Final = "CREATE SCHEMA {}; CREATE SCHEMA {}"
@@ -42,7 +38,7 @@ DROP_SCHEMAS: Final = "SET lock_timeout = '10s'; DROP SCHEMA IF EXISTS {}, {} CA
 FRESH_CONNECT_TIMEOUT_SECONDS: Final = 5
 
 
-class _StandaloneTable(PostgresTable[_Row]):
+class _StandaloneTable[Row: (LeaseRow, SinkRow)](PostgresTable[Row]):
     """A table with a connection of its own, on which the user can also run SQL."""
 
     _reads_need_writable = False
@@ -56,7 +52,7 @@ class _StandaloneTable(PostgresTable[_Row]):
         parse(conninfo)  # raises ValueError without quoting a password
         super().__init__(ConnectionManager(conninfo, database), timeout_seconds)
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__[Self: "_StandaloneTable[Any]"](self: Self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

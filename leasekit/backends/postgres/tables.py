@@ -12,8 +12,6 @@ SELECT, with two transactions, or at REPEATABLE READ. The tests run such variant
 they fail.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from leasekit.backends.postgres.base import PostgresTable

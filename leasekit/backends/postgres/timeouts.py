@@ -1,7 +1,5 @@
 """How long a connection waits for the server, and the server for its locks and its client."""
 
-from __future__ import annotations
-
 import math
 from functools import lru_cache
 from typing import Final

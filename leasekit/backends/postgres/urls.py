@@ -1,7 +1,5 @@
 """Translate SQLAlchemy's URLs for libpq, and find and validate the schema's name."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import parse_qs, quote, unquote, urlencode

@@ -1,7 +1,5 @@
 """Hand a transaction to the user's SQL, and keep that SQL from ending it."""
 
-from __future__ import annotations
-
 import threading
 import weakref
 from collections.abc import Callable

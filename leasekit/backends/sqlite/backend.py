@@ -1,7 +1,5 @@
 """The SQLite backend. Each session uses one connection for the leases, the sink and the queue."""
 
-from __future__ import annotations
-
 import errno
 import math
 import os
@@ -14,7 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache
 from itertools import zip_longest
-from typing import Final, TypeVar
+from typing import Final
+lazy from pathlib import Path
 
 from leasekit.backends.base import (
     BUSY_TIMEOUT_SECONDS,
@@ -52,7 +51,6 @@ JOURNAL_HINT: Final = (
     "; a writer has crashed: to roll back its transaction, run `leases status` with write access"
 )
 
-_Rows = TypeVar("_Rows")
 
 DIALECT: Final = Dialect(
     parameter_format=":{}",  # {now} is a parameter too
@@ -157,9 +155,9 @@ class SQLiteBackend:
         """Like `read`, for queries that can have any number of rows."""
         return self._query(queries, lambda cursor: RowSpool(cursor.fetchmany))
 
-    def _query(
-        self, queries: Sequence[Query], collect: Callable[[sqlite3.Cursor], _Rows]
-    ) -> tuple[int, list[_Rows]]:
+    def _query[Rows](
+        self, queries: Sequence[Query], collect: Callable[[sqlite3.Cursor], Rows]
+    ) -> tuple[int, list[Rows]]:
         """Return the time and the results, without changing any committed data.
 
         Even a read-only connection creates -wal and -shm files, which fails in another user's
@@ -167,7 +165,7 @@ class SQLiteBackend:
         if the file changed in the meantime.
         """
 
-        def read(uri_parameters: str) -> tuple[int, list[_Rows]]:
+        def read(uri_parameters: str) -> tuple[int, list[Rows]]:
             now = clock()
             with connect_reader(self.address, uri_parameters) as connection:
                 connection.execute("BEGIN")
@@ -377,8 +375,6 @@ class SQLiteTransaction:
 @scoped
 def connect(path: str, uri_parameters: str = "mode=rw") -> Iterator[sqlite3.Connection]:
     """Open a plain connection to an existing database, and add its path to error messages."""
-    from pathlib import Path  # slow to import
-
     uri = f"{Path(path).as_uri()}?{uri_parameters}"
     try:
         with closing(
@@ -450,7 +446,7 @@ def _mode_of(path: str) -> int:
     """Return a file's `st_mode`, or 0 if it is missing. Unlike `os.path`, raise any other error."""
     try:
         return os.stat(path).st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return 0
 
 

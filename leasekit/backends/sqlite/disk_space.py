@@ -1,7 +1,5 @@
 """Tell whether a SQLite database can grow by the pages that are still in its WAL."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

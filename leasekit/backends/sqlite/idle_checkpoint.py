@@ -10,8 +10,6 @@ second lock on the reader's slot survives that. It keeps the WAL from restarting
 checkpoint at the same frame, so that two which overlap write the same version of each page.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 import sys

@@ -3,11 +3,11 @@
 This module never opens the database files, because closing one would drop this process's locks.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import Final
+lazy from glob import glob
+lazy from shutil import disk_usage
 
 from leasekit.backends.retry import is_transient
 from leases import suppress_errors
@@ -29,8 +29,6 @@ def explain_error(error: Exception) -> str:
     path = path.removesuffix(")")
     cause = describe_lock_holder(path)
     if "I/O" in message:
-        from shutil import disk_usage  # slow to import
-
         with suppress_errors(OSError):  # the same fault can affect this call
             if disk_usage(os.path.dirname(path)).free == 0:
                 cause = "the disk is full"
@@ -112,8 +110,6 @@ def _has_open(pid: str, status: os.stat_result) -> bool:
 
 def _owns_lock(pid: str, lock: str) -> bool:
     """Return whether a line of /proc/locks belongs to one of a process's descriptors."""
-    from glob import glob  # slow to import, and needed only after an error
-
     _, _, description = lock.partition(" ")
     return any(description in read_proc(file) for file in glob(f"/proc/{pid}/fdinfo/*"))
 

@@ -1,7 +1,5 @@
 """`leases add`: add jobs to the queue."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """`leases backup`: copy a SQLite database, even while it is in use."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import stat

@@ -1,7 +1,5 @@
 """`leases cancel`: cancel jobs and revoke leases."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

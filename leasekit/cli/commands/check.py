@@ -1,7 +1,5 @@
 """`leases check`: look for damage without modifying the database."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """`leases forget`: remove the records of finished jobs, so that their names can be reused."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """`leases log`: show what happened to jobs, runs and edits."""
 
-from __future__ import annotations
-
 import json
 import time
 from argparse import ArgumentTypeError

@@ -1,7 +1,5 @@
 """`leases reconcile`: raise the epochs after a restore, to fence off earlier workers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial

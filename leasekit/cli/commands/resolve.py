@@ -1,7 +1,5 @@
 """`leases resolve`: record what became of an effect whose outcome is unknown."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """`leases result`: print the result of a job."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """`leases retention`: show or set how much history is kept."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

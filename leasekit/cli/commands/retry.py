@@ -1,7 +1,5 @@
 """`leases retry`: requeue jobs and reset their attempt counts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

@@ -5,8 +5,6 @@ sqlite3 shell does not work in every build. This command reinserts each row inst
 rebuilds the indexes and enforces the constraints.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import tempfile

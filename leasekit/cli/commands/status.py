@@ -1,7 +1,5 @@
 """`leases status`: show the jobs in the queue and the leases that are held."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator, Sequence

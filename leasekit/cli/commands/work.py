@@ -1,7 +1,5 @@
 """`leases work`: run a command for each job in the queue."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Sequence
 from typing import Final

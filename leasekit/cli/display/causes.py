@@ -1,7 +1,5 @@
 """Group the jobs that failed for the same reason, and suggest the commands that repair them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

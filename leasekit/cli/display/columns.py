@@ -1,7 +1,5 @@
 """Fit text into the columns of a terminal."""
 
-from __future__ import annotations
-
 from shutil import get_terminal_size
 from typing import Final
 from unicodedata import combining, east_asian_width

@@ -1,7 +1,5 @@
 """`leases status --check` and `--prometheus`: the queue's state for monitoring systems."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence

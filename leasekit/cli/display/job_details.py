@@ -1,7 +1,5 @@
 """`leases status NAME`: everything that is stored about one name, and how to repair it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Format messages, print them to standard error, and manage standard output."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -1,7 +1,5 @@
 """`leases status` without a name: the counts, the table of jobs, and the causes of failures."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """Show a worker's progress if standard error is a terminal."""
 
-from __future__ import annotations
-
 import os
 import time
 from typing import Final

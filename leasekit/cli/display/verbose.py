@@ -1,7 +1,5 @@
 """Format events, and print those of this process to standard error for the -v option."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator
 from contextlib import contextmanager

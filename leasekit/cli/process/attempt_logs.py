@@ -5,8 +5,6 @@ lose its output if the worker is killed. Each stream therefore needs a file of i
 line of standard error could not be told from other output.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -6,8 +6,6 @@ Neither sign is enough alone. A command's own pipeline can end with SIGPIPE, and
 prints nothing needs no reader.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import stat

@@ -3,8 +3,6 @@
 The command stays in this process group, so that `run` or `work` can terminate it.
 """
 
-from __future__ import annotations
-
 import os
 import selectors
 import time

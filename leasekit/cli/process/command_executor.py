@@ -1,7 +1,5 @@
 """Run the commands of `leases work`. The worker's own thread supervises all of them."""
 
-from __future__ import annotations
-
 import math
 import os
 import signal

@@ -4,8 +4,6 @@ A process belongs to COMMAND if its parent or its group's leader does. That miss
 has ended, so each COMMAND also passes on a random mark in its environment.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

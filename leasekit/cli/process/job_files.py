@@ -1,7 +1,5 @@
 """The files through which a command receives its job's payload and returns its result."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

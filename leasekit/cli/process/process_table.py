@@ -1,7 +1,5 @@
 """Look up other processes in /proc. A system without it appears to have none."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from typing import Final, NamedTuple

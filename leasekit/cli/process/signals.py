@@ -1,7 +1,5 @@
 """Defer the signals that `leases` receives, so that it can forward them to COMMAND."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Start a program as a shell would."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal
@@ -58,7 +56,7 @@ def spawn_command(
     except UnicodeEncodeError as error:
         problem = f"its arguments or $LEASE_NAME cannot be encoded in {error.encoding}"
         error_type = InvalidArguments
-    except (FileNotFoundError, ValueError):  # ValueError if the program name is empty
+    except FileNotFoundError, ValueError:  # ValueError if the program name is empty
         if not path:
             hint = f" in $PATH; did you mean './{program}'?" if os.path.isfile(program) else ""
             if len(command) == 1 and any(c in program for c in " |&;<>$"):

@@ -4,8 +4,6 @@ A shell in a process group of its own learns through a pipe which commands are r
 closes when `leases` ends in any way. Only if a command is left does the shell start Python.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Read-only checks for file corruption and for epochs that the tables disagree about."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Callable, Sequence
@@ -147,7 +145,7 @@ def check_file(path: str) -> CheckReport:
             report = _check_snapshot(path, "mode=ro&immutable=1")
             if idle_version(path) == version:
                 return report
-        except (sqlite3.Error, NoLeaseTables):
+        except sqlite3.Error, NoLeaseTables:
             if idle_version(path) == version:
                 raise
     if not os.path.getsize(path):  # SQLite would delete the WAL of an empty file

@@ -3,8 +3,6 @@
 A query stops at the first damaged page. See https://www.sqlite.org/fileformat2.html for the format.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Copy the valid, readable rows of one damaged table, and report the others."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """How a tool, or an effect in a LangGraph task, takes part in an agent's work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

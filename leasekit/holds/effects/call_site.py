@@ -21,8 +21,6 @@ An attempt that crashes stores nothing more. A running call is therefore owed *p
 before its caller is recorded, and the attempt waives that once it can do without the call.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any

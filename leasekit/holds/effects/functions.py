@@ -1,12 +1,10 @@
 """`Held.effect`: perform an effect by calling a Python function or a coroutine function."""
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import Session
 from leasekit.errors import NotPerformed, Retry
@@ -34,7 +32,6 @@ from leasekit.util.synchronous import run_synchronously
 from leases import LeaseLost, raise_if_interrupt
 
 UserFunction = Callable[[str], object]
-_Result = TypeVar("_Result")
 
 RETURN_VALUE: Final = "the function's return value"
 REUSE_WARNING: Final = (
@@ -350,7 +347,9 @@ class FunctionCall(StepCall):
             )
         return value
 
-    def _run_and_owe(self, operation: Callable[[Session], _Result], session: Session) -> _Result:
+    def _run_and_owe[Result](
+        self, operation: Callable[[Session], Result], session: Session
+    ) -> Result:
         """Store provisional steps after this call's intent, and before its outcome."""
         if self.has_result and self.has_children:
             owe_provisionally(session, list_skippable_sites(self.gate))
@@ -361,7 +360,7 @@ class FunctionCall(StepCall):
             self.site.update_provisional_step(session)
         return result
 
-    async def run(self, operation: Callable[[Session], _Result]) -> _Result:
+    async def run[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Also store provisional steps."""
         return await super().run(partial(self._run_and_owe, operation))
 

@@ -4,12 +4,10 @@ The functions are coroutines so that one implementation serves all callers. With
 driver they never suspend; see `run_synchronously`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, RetryPolicy, is_transient
@@ -24,7 +22,6 @@ from leasekit.records.steps.model import Call, Caller, Effect
 from leasekit.records.steps.stored_format import Act, Refusal
 from leases import LeaseLost, suppress_errors
 
-_Result = TypeVar("_Result")
 Function = Callable[[str], Awaitable[JobResult]]  # takes the key
 Check = Callable[[Effect], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
 
@@ -56,7 +53,7 @@ class Driver(Protocol):
     backlog: Backlog
     has_unplaced_acts: bool  # for the `Binding` of the function that it has run
 
-    async def run(self, operation: Callable[[Session], _Result]) -> _Result:
+    async def run[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a session. Operations end in the order in which they start."""
 
     async def sleep(self, seconds: float) -> None:
@@ -130,13 +127,13 @@ async def note_failure(driver: Driver, call: Call, error: str) -> None:
         await driver.run(partial(store.set_call_error, call=call, error=error))
 
 
-async def run_fenced(
+async def run_fenced[Result](
     driver: Driver,
     call: Call,
-    operation: Callable[..., _Result],  # takes a session and `call`
+    operation: Callable[..., Result],  # takes a session and `call`
     *,
     settle: Callable[[Session], object] | None = None,
-) -> _Result:
+) -> Result:
     """Run an operation that rejects a stale caller, and report the rejection."""
     try:
         return await run_with_retries(driver, partial(operation, call=call), settle=settle)
@@ -174,12 +171,12 @@ def check_has_result(name: str, step: str, effect: Effect) -> None:
         raise EffectResultUnavailable(name, step, effect.attempt, effect.result_error)
 
 
-async def run_with_retries(
+async def run_with_retries[Result](
     driver: Driver,
-    operation: Callable[[Session], _Result],
+    operation: Callable[[Session], Result],
     *,
     settle: Callable[[Session], object] | None = None,
-) -> _Result:
+) -> Result:
     """Run an operation, and wait out an outage unless the caller is stopping.
 
     `settle` keeps an outcome that this process knows from becoming unknown. If the operation does

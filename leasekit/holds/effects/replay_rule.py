@@ -6,8 +6,6 @@ breaks it has *departed*. The latest act that it has skipped stores that departu
 can show it and `resolve` can accept it.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from functools import partial

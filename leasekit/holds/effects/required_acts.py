@@ -4,8 +4,6 @@ A call of its step reaches an act, and so does the replay of a call around it. A
 LangGraph task, so such a task's act is required only once it is known that the task will run.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping

@@ -1,12 +1,11 @@
 """What the calls of effects, tools and models share: a holder, a step and a place in the work."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
+lazy import asyncio
 
 from leasekit.backends.base import Session
 from leasekit.holds.calls import ActiveCall, ticks
@@ -18,8 +17,6 @@ from leasekit.records.jobs.operations import read_scope
 from leasekit.records.steps.model import Call
 from leasekit.records.steps.stored_format import Arguments, digest
 from leases import LeaseLost
-
-_Result = TypeVar("_Result")
 
 
 class StepCall(ActiveCall):
@@ -78,7 +75,7 @@ class StepCall(ActiveCall):
 
     # ---- The methods of `Driver`
 
-    async def run(self, operation: Callable[[Session], _Result]) -> _Result:
+    async def run[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a session, and stop the work if its lease is lost."""
         try:
             return await self.gate.call_database(operation, is_async=self._is_async)
@@ -91,8 +88,6 @@ class StepCall(ActiveCall):
         if not self._is_async:
             time.sleep(seconds)
             return
-        import asyncio  # slow to import
-
         await asyncio.sleep(seconds)
 
     def waiting(self) -> AbstractContextManager[object]:

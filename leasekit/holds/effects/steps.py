@@ -1,7 +1,5 @@
 """What one holder remembers between its effects."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Callable

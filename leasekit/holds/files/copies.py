@@ -10,8 +10,6 @@ base version, the content that it started from, is stored next to it:
     .COPY.begun/published/FILE   see `mark_redundant`
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

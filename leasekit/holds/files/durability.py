@@ -1,7 +1,5 @@
 """Flush files and directories to stable storage."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

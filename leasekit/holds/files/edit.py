@@ -1,7 +1,5 @@
 """`edit`: change a copy of a file, and publish it only if the file is still unchanged."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

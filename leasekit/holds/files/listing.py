@@ -14,8 +14,6 @@ Only a queue worker keeps an index. It still lists the folder for each job in th
 - The worker alternates among more than MAX_FOLDERS large folders.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import sys

@@ -1,7 +1,5 @@
 """Merge an edited copy into the current version of a file, using `git merge-file`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -1,7 +1,5 @@
 """Validate the path of an output file."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """Copy a file's ownership and permissions to the file that replaces it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -19,8 +19,6 @@ Before the work starts, a holder does the following:
 5. Atomically move each listed directory away, and delete it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re
@@ -425,6 +423,6 @@ def _read_version(path: str | Path) -> tuple[int, int] | None:
     """Return a value that changes if a file is replaced, or None. Raise any error but absence."""
     try:
         status = os.stat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return status.st_ino, status.st_mtime_ns

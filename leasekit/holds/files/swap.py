@@ -5,8 +5,6 @@ rename is not enough. This module atomically exchanges the new file with the old
 compares the old one again. If its content has changed, the exchange is undone.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal
@@ -18,6 +16,7 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
+lazy import ctypes
 
 from leasekit.util.libc import call_libc
 from leases import NETWORK_FILE_SYSTEMS, mount_type, opened, raise_if_interrupt, suppress_errors
@@ -124,17 +123,15 @@ def require_digest(path: str | Path) -> bytes:
 
 def exchange(new: str, file: str) -> bool:
     """Atomically exchange two files, given by absolute paths. Return False if unsupported."""
-    from ctypes import CDLL, c_long, get_errno  # slow to import
-
-    libc = CDLL(None, use_errno=True)
+    libc = ctypes.CDLL(None, use_errno=True)
     rename = getattr(libc, "renameat2", None) or getattr(libc, "renameatx_np", None)
     if not rename and sys.platform == "linux" and hasattr(libc, "syscall"):  # older musl or glibc
         bits = sys.maxsize.bit_length() + 1
         if number := SYS_RENAMEAT2.get((os.uname().machine, bits)):
-            rename = partial(libc.syscall, c_long(number))
+            rename = partial(libc.syscall, ctypes.c_long(number))
     if rename and rename(0, os.fsencode(new), 0, os.fsencode(file), SWAP) == 0:
         return True
-    if rename and get_errno() == errno.ENOENT:  # no fallback: it may have been recreated
+    if rename and ctypes.get_errno() == errno.ENOENT:  # no fallback: it may have been recreated
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), file)
     return False
 

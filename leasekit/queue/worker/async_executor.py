@@ -1,7 +1,5 @@
 """Run a worker on a thread, and its handlers as tasks on the caller's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

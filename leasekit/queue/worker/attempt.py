@@ -1,7 +1,5 @@
 """One attempt at a job, from its claim to its verdict. The worker records that verdict."""
 
-from __future__ import annotations
-
 import errno
 import math
 import os
@@ -10,7 +8,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from leasekit.backends.base import clock
 from leasekit.backends.outage import OutageView
@@ -53,8 +51,6 @@ LIMIT_PASSED: Final = Blockage("its limit passed while it waited for its fence",
 SKIPPED: Final = Verdict(VerdictKind.SKIPPED, "it is a directory that contains other jobs")
 PROVISIONAL: Final = Verdict(VerdictKind.PROVISIONAL)
 
-_Result = TypeVar("_Result")
-
 
 class WorkerServices(Protocol):
     """What a `Worker` provides to all its attempts."""
@@ -69,7 +65,7 @@ class WorkerServices(Protocol):
     faults: FaultWatch
     stop_at: float
 
-    def wait_out(self, operation: Callable[[], _Result]) -> _Result:
+    def wait_out[Result](self, operation: Callable[[], Result]) -> Result:
         """Retry a database call during an outage."""
 
 

@@ -4,8 +4,6 @@ Raising the epochs automatically would bring back neither a job nor the intent o
 worker only reports what it sees.
 """
 
-from __future__ import annotations
-
 import time
 from collections import OrderedDict
 from collections.abc import Callable

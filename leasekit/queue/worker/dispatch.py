@@ -1,7 +1,5 @@
 """Turn the handlers that `work` receives into the one function that an executor calls."""
 
-from __future__ import annotations
-
 import math
 import sys
 import time
@@ -13,7 +11,7 @@ from contextlib import (
     ExitStack,
 )
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from leasekit.backends.base import Session, clock
 from leasekit.backends.retry import DATABASE_ERRORS
@@ -29,19 +27,17 @@ from leasekit.records.steps.intents import list_open_intents
 from leasekit.util.callables import check_function, check_takes_held
 from leasekit.util.synchronous import run_synchronously
 from leases import suppress_errors
-
-if TYPE_CHECKING:  # it imports SQLAlchemy
-    from leasekit.queue.worker.sqlalchemy_transactions import Transactions
+lazy from leasekit.queue.worker.sqlalchemy_transactions import Transactions
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]
 Hook = Callable[[Held], AbstractContextManager[object]]
 AsyncHook = Callable[[Held], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
 
-_Handler = TypeVar("_Handler", Handler, AsyncHandler)
 
-
-def by_queue(function: _Handler | Mapping[str, _Handler], queue: str) -> dict[str, _Handler]:
+def by_queue[HandlerT: (Handler, AsyncHandler)](
+    function: HandlerT | Mapping[str, HandlerT], queue: str
+) -> dict[str, HandlerT]:
     """Return the handler of each queue, given the arguments of `work`."""
     if callable(function) or not isinstance(function, Mapping):
         check_queue_name(queue)
@@ -126,8 +122,6 @@ def _watch_sqlalchemy() -> Transactions | None:
     # Unlike `sys.modules`, `import_module` waits if another thread is still importing it.
     if not sys.modules.get("sqlalchemy") or import_module("sqlalchemy").__version__ < "1.4":
         return None
-    from leasekit.queue.worker.sqlalchemy_transactions import Transactions
-
     return Transactions()
 
 

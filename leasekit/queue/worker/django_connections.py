@@ -6,20 +6,17 @@ has dropped, and it closes connections that the caller of `work` is using, as in
 This module does not import Django. A program that has not imported it has no such connections.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
+lazy from asyncio import Task
 
 from leasekit.backends.base import LIBPQ_IN_ERROR
 from leasekit.holds.calls import enclosing_calls
 from leases import suppress_errors
-
-if TYPE_CHECKING:  # slow to import
-    from asyncio import Task
 
 MAX_CHECK_SECONDS: Final = 0.01
 NOT_WRITES: Final = "SELECT", "SET", "SAVEPOINT", "RELEASE", "ROLLBACK"
@@ -74,8 +71,6 @@ class SharedDjangoConnections:
         """Close the broken connections before any query that the caller makes later."""
         if not _is_in_use():
             return
-        import asyncio  # slow to import
-
         if self._check is None or self._check.done():
             # The thread takes calls in order, so a job need not wait for it while it is busy.
             self._check = asyncio.create_task(self._close_broken())

@@ -1,7 +1,5 @@
 """Run Python handlers for a worker, on a pool of threads."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Sized

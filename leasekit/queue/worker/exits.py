@@ -1,7 +1,5 @@
 """What an executor reports when a handler or command has ended."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Notice that the worker has run out of file descriptors, with which every job would fail."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

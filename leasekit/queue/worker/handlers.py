@@ -7,8 +7,6 @@ That `SystemExit` must stop the worker and requeue its job, whereas the handler'
 of the job. `is_shutdown` tells them apart by the frames of the traceback.
 """
 
-from __future__ import annotations
-
 import inspect
 import signal
 import sys

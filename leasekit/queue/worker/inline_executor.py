@@ -5,8 +5,6 @@ need not be thread-safe. A watchdog thread therefore checks the attempt in the w
 on the main thread it interrupts a stuck handler with a signal.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -6,8 +6,6 @@ also claims a job for each free slot. Python handlers, commands and coroutines d
 executor.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time
@@ -15,7 +13,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from operator import methodcaller
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from leasekit.backends.base import MAX_BATCH_BYTES, clock, worker_id
 from leasekit.backends.outage import OutageView
@@ -65,8 +63,6 @@ MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fai
 STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
 MIN_STUCK_HANDLERS: Final = 8  # a worker tolerates this many, or as many as it has slots
 SILENT_OUTAGE_SECONDS: Final = 5.0  # a shorter outage is not reported
-
-_Result = TypeVar("_Result")
 
 
 class Executor(Protocol):
@@ -371,7 +367,7 @@ class Worker:
 
     # ---- Outages
 
-    def wait_out(self, operation: Callable[[], _Result]) -> _Result:
+    def wait_out[Result](self, operation: Callable[[], Result]) -> Result:
         """Retry a database call. All calls share one deadline until one of them succeeds."""
         result = self.retry.call(partial(self.outage.observe, operation))
         self.retry.reset()

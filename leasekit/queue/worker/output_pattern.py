@@ -1,7 +1,5 @@
 """Derive the path of each job's output file from its name."""
 
-from __future__ import annotations
-
 import os
 
 from leasekit.holds.files.listing import StagingIndex

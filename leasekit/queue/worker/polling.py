@@ -1,7 +1,5 @@
 """Decide how often a worker with a free slot asks the database for a job."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Turn what a worker has recorded into log records and messages."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from leasekit.records.events.logger import get_logger, log_event

@@ -1,11 +1,9 @@
 """Validate the options of a queue worker."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from datetime import timedelta
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import DatabaseArgument
@@ -15,9 +13,7 @@ from leasekit.records.jobs.names import check_queue_name
 from leasekit.records.jobs.schema import check_single_queue
 from leasekit.util.durations import check_times
 from leases import to_seconds
-
-if TYPE_CHECKING:  # slow to import
-    from leasekit.queue.worker.output_pattern import OutputPattern
+lazy from leasekit.queue.worker.output_pattern import OutputPattern
 
 MAX_BUSY_TIMEOUT_SECONDS: Final = 1.0  # short, so that a blocked worker still reacts to signals
 MAX_CONCURRENCY: Final = 256  # one thread renews all the leases of a worker
@@ -65,8 +61,6 @@ def check_settings(
     ttl_ms = round(ttl_seconds * 1000)
     pattern = None
     if output is not None:
-        from leasekit.queue.worker.output_pattern import OutputPattern  # slow to import
-
         pattern = OutputPattern(output)
     return WorkerSettings(
         backend=backend,

@@ -3,8 +3,6 @@
 All workers of a process share one signal handler, which is installed while any of them listens.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

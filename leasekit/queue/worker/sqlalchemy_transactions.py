@@ -7,8 +7,6 @@ Importing this module imports SQLAlchemy and adds the listeners. SQLAlchemy cann
 several threads, or while one uses them, and an import runs once while the other threads wait.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from contextlib import closing

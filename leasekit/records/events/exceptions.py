@@ -1,10 +1,9 @@
 """Describe the exceptions of failed attempts: in one line with their causes, and as a traceback."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import Final
+lazy from traceback import format_exception, format_exception_only
 
 import leasekit.errors
 from leasekit.util.redaction import redact_message
@@ -74,8 +73,6 @@ def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:
 
 
 def _format_message(error: BaseException) -> str:
-    from traceback import format_exception_only  # slow to import; survives a broken __str__
-
     try:
         return " ".join("".join(format_exception_only(error)).split())
     except Exception as failure:  # from its `__getattr__`, which an SDK may forward to a response
@@ -91,8 +88,6 @@ def format_traceback(error: BaseException | None) -> str:
     """
     if error is None:
         return ""
-    from traceback import format_exception  # slow to import
-
     try:
         entries = format_exception(error)
     except Exception as failure:  # as in `_format_message`

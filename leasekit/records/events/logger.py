@@ -1,21 +1,17 @@
 """Pass events to the `leasekit` logger or, in the `leases` command, to its own listener."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from logging import Formatter, Logger, LogRecord, getLogger
 
 from leasekit.records.events.exceptions import quotes_secret
 from leasekit.records.events.model import WARNING_KINDS, NewEvent
 from leasekit.util.redaction import redact_message
 from leasekit.util.text import escape_unprintable
 from leases import suppress_errors
-
-if TYPE_CHECKING:  # slow to import
-    from logging import Logger, LogRecord
 
 INFO: Final = 20  # as in `logging`
 WARNING: Final = 30
@@ -68,17 +64,13 @@ def warn_once(message: str, *args: str) -> None:
 @cache
 def get_logger() -> Logger:
     """Return the `leasekit` logger."""
-    import logging
-
-    logger = logging.getLogger("leasekit")
+    logger = getLogger("leasekit")
     logger.addFilter(_redact)
     return logger
 
 
 def _redact(record: LogRecord) -> bool:
     """Hide the secrets in a record. A handler can print `exc_info`, so that may have to go."""
-    from logging import Formatter
-
     message = record.getMessage()
     if record.exc_info and (error := record.exc_info[1]):
         with suppress_errors(Exception):  # from its `__getattr__`; the handler reports that

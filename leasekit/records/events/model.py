@@ -5,8 +5,6 @@ has one event of STARTING_KINDS and, unless its worker died or lost the database
 ENDING_KINDS.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple, get_args
 
 from leasekit.util.text import storable_text

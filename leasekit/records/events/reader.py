@@ -1,12 +1,10 @@
 """Read the history, without modifying the database."""
 
-from __future__ import annotations
-
 import heapq
 import os
 import time
 from collections.abc import Iterator, Sequence
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend, Parameters, Query, Row, Snapshot
@@ -18,7 +16,7 @@ from leasekit.records.events import sql
 from leasekit.records.events.model import TRACEBACK_SEPARATOR
 from leases import check_name, raise_if_interrupt, to_seconds
 
-UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=timezone.utc)
+UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND: Final = timedelta(milliseconds=1)
 # On PostgreSQL, an event can become visible after one with a higher number. A follower keeps
 # looking for the missing numbers for this long. Those of a rollback never appear.
@@ -204,7 +202,7 @@ def _to_milliseconds(since: Since, now: int) -> int:
             accepted = "an int or a float of seconds, a timedelta or a datetime"
             raise TypeError(f"since must be {accepted}, not {type(since).__name__}") from None
     try:
-        return (since.astimezone(timezone.utc) - UNIX_EPOCH) // MILLISECOND
+        return (since.astimezone(UTC) - UNIX_EPOCH) // MILLISECOND
     except (OverflowError, OSError, ValueError) as error:
         raise_if_interrupt(error)
         raise ValueError(f"since is out of range: {since.isoformat()}") from None

@@ -1,7 +1,5 @@
 """Add events to the caller's transaction, and prune old ones along the way."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 from weakref import WeakKeyDictionary

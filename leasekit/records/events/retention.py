@@ -1,7 +1,5 @@
 """Read and set the limits of the history."""
 
-from __future__ import annotations
-
 import math
 from datetime import timedelta
 from functools import partial

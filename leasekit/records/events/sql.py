@@ -4,8 +4,6 @@ The tables are independent of the queue's version. Earlier releases ignore them,
 keep running, although their work is not recorded.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from leasekit.backends.base import RowUpdate, copy_grants

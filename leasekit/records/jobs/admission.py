@@ -12,8 +12,6 @@ After a single death, such as a power failure, the jobs therefore still run conc
 A job that has to wait counts as running for those behind it, or they could keep it waiting forever.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from leasekit.records.jobs.reasons import ReasonKind

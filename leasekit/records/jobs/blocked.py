@@ -1,7 +1,5 @@
 """Delay a job that waits for a lock in the application's database, and report that wait."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

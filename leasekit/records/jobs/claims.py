@@ -1,7 +1,5 @@
 """Choose the jobs that a worker claims, from the rows that its transaction has locked."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ It then weighs the verdict against what is stored, and applies that row of RULES
 twice, after a lost reply, equals applying it once.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final, Literal, NamedTuple
 

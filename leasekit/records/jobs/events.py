@@ -1,7 +1,5 @@
 """The events of a job's transitions, as pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

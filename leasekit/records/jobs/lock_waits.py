@@ -1,7 +1,5 @@
 """Tell a queue attempt that it waits for a lock of the application, or has failed to get it."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Iterator

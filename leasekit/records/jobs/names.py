@@ -1,7 +1,5 @@
 """Job and queue names: their limits, and their form in messages."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from leasekit.backends.base import FILE_SCHEME

@@ -1,7 +1,5 @@
 """The rules that all ways of adding jobs share."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 from datetime import timedelta

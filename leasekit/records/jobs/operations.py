@@ -4,8 +4,6 @@ An epoch says which worker may act, and changes with each attempt. An operation 
 worker intends to do, and changes only when `forget` frees the name for a new job.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from typing import Final, NamedTuple

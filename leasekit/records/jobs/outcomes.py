@@ -1,7 +1,5 @@
 """The values that describe how an attempt ended. `endings` applies them to a job."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final, NamedTuple
 

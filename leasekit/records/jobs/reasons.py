@@ -4,8 +4,6 @@ The column `reason` is text for an operator. Some texts also affect later attemp
 releases read and write the same ones. Only this module interprets them.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 from typing import Final, NamedTuple

@@ -1,10 +1,8 @@
 """Convert between a `JobRecord` and its rows in the queue table, the lease table and the sink."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import chain
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from leasekit.backends import retry
 from leasekit.backends.base import Query, Row, Session, Transaction, Values
@@ -20,15 +18,13 @@ from leases import LeaseRow, SinkRow
 _ATTEMPT_STATES: Final = {None: AttemptState.ENDED, schema.UNCOUNTED_OWNER: AttemptState.UNCOUNTED}
 _JOB_QUERIES: Final = [f"{{frequent}} {each}" for each in (sql.LOCK_JOB, sql.GET_LEASE_AND_SINK)]
 
-_Result = TypeVar("_Result")
 
-
-def transact(
-    session: Session, queries: list[Query], apply: Callable[[Transaction], _Result]
-) -> _Result:
+def transact[Result](
+    session: Session, queries: list[Query], apply: Callable[[Transaction], Result]
+) -> Result:
     """Like `retry.transact`, but check the queue's version, which can change at any time."""
 
-    def check_and_apply(transaction: Transaction) -> _Result:
+    def check_and_apply(transaction: Transaction) -> Result:
         ((version,),) = transaction.results.pop()
         schema.check_version(version)
         return apply(transaction)

@@ -18,11 +18,9 @@ Version 4 adds the table of `leasekit.holds.effects`. It excludes 0.13.0, which 
 forget a job that has an open intent.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakSet
 
 from leasekit.backends.base import (
@@ -160,7 +158,6 @@ FROM leases_job
 _migrated_sessions: Final[WeakSet[Session]] = WeakSet()
 
 Reader = Backend | Session
-_Result = TypeVar("_Result")
 
 
 def migrate_once(session: Session) -> None:
@@ -232,7 +229,7 @@ def check_version(recorded: int | None) -> None:
         )
 
 
-def read_any_version(reader: Reader, read: Callable[[int], _Result]) -> _Result:
+def read_any_version[Result](reader: Reader, read: Callable[[int], Result]) -> Result:
     """Call `read` with the queue's version, and again if a migration made it fail."""
     version = read_version(reader)
     try:

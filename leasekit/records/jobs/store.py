@@ -1,7 +1,5 @@
 """The queue's transactions: read jobs, apply pure transitions, and save the results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial, reduce
 from typing import NamedTuple

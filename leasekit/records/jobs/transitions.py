@@ -5,8 +5,6 @@ these functions, and saves the result in one transaction. `leasekit.records.jobs
 among them when an attempt ends. All times are in milliseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, IntEnum, auto
 from typing import Final, NamedTuple

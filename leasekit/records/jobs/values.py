@@ -3,13 +3,12 @@
 The stored text is ASCII, so that a database with any encoding accepts it. None is stored as NULL.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter
 from contextlib import suppress
 from typing import Any, Final
+lazy from decimal import Decimal
 
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.util.text import storable_text
@@ -100,8 +99,6 @@ def _to_dict(pairs: list[tuple[str, object]]) -> dict[str, object]:
 
 
 def _to_exact_float(text: str) -> float:
-    from decimal import Decimal  # slow to import
-
     number = float(text)
     # Other programs print a double with up to 17 digits, even if fewer identify it.
     with suppress(ArithmeticError):  # the exponent is too large even for Decimal

@@ -4,12 +4,10 @@
 so they could not include an event.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Final, cast
+from datetime import UTC, datetime
+from typing import Final, cast
 
 from leasekit.backends.base import Query, Row, Session, Transaction, clock
 from leasekit.backends.retry import ConflictLimit, transact
@@ -18,9 +16,7 @@ from leasekit.records.events.model import NewEvent, start_event
 from leasekit.records.events.recorder import recorder_for
 from leasekit.records.leases import rules, statements
 from leases import Lease, LeaseRow, SinkRow, next_epoch, raise_if_interrupt
-
-if TYPE_CHECKING:  # needs a driver
-    from leasekit.backends.postgres.session import PostgresSession
+lazy from leasekit.backends.postgres.session import PostgresSession
 
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
 FROM_NAME: Final = """
@@ -90,10 +86,10 @@ def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow, 
 
 def _to_datetime(deadline_ms: int) -> datetime:
     try:
-        return datetime.fromtimestamp(deadline_ms / 1000, timezone.utc).astimezone()
+        return datetime.fromtimestamp(deadline_ms / 1000, UTC).astimezone()
     except (OverflowError, ValueError, OSError) as error:  # a low-level caller used other ticks
         raise_if_interrupt(error)
-        return datetime.max.replace(tzinfo=timezone.utc)
+        return datetime.max.replace(tzinfo=UTC)
 
 
 def renew_unlocked(session: Session, leases: Sequence[Lease], ttl_ms: int) -> Iterable[Lease]:

@@ -4,8 +4,6 @@
 A row that does not exist is passed with zeros. Times are in milliseconds, by the database's clock.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from leasekit.errors import Cancelled

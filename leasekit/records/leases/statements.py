@@ -4,8 +4,6 @@
 the placeholders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

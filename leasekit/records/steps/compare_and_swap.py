@@ -5,8 +5,6 @@ then locks and compares the stored rows, and saves the result. It decides nothin
 difference, the caller reads the rows and applies the transition again.
 """
 
-from __future__ import annotations
-
 from leasekit.backends.base import Parameters, Session
 from leasekit.records.events.model import NewEvent
 from leasekit.records.jobs import sql

@@ -3,8 +3,6 @@
 The queue's own transitions keep a job from completing.
 """
 
-from __future__ import annotations
-
 from leasekit.backends.base import Parameters, Query, Row, Session
 from leasekit.errors import EffectUnknown
 from leasekit.records.events.model import NewEvent

@@ -1,7 +1,5 @@
 """A step's stored row, and the call that asks for it."""
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 from leasekit.records.events.model import NewEvent, StepKind

@@ -1,7 +1,5 @@
 """An operator's decisions about a step, as pure functions like those of `transitions`."""
 
-from __future__ import annotations
-
 from leasekit.records.jobs import transitions as job_transitions
 from leasekit.records.jobs import values
 from leasekit.records.jobs.outcomes import JobResult

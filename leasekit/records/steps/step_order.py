@@ -1,7 +1,5 @@
 """Tell whether the work may have acted on a model's reply."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

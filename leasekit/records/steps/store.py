@@ -3,8 +3,6 @@
 Every function here can be repeated after an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, cast

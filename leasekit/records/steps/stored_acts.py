@@ -4,8 +4,6 @@ Up to 0.27.0, a step has a mark only under `require_replay`, and never if it is 
 history shows which calls were running when an unmarked step began, and only those can enclose it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 

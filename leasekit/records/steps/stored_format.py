@@ -39,8 +39,6 @@ LangGraph task's position, the URL, and the body without its tools' outputs and 
 instructions. `leasekit.agents.models.stored_replies` defines its result.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping, Sequence

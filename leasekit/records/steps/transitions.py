@@ -27,8 +27,6 @@ call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from leasekit.records.jobs import transitions as job_transitions

@@ -1,7 +1,5 @@
 """Choose the adapter for a connection, without importing a driver that is not in use."""
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from typing import Any, Final

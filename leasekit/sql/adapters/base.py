@@ -1,11 +1,9 @@
 """What the protocol needs from a driver or a framework."""
 
-from __future__ import annotations
-
 import sqlite3
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import LIBPQ_IN_ERROR, Dialect, Parameters, Row
 from leases import suppress_errors
@@ -16,8 +14,6 @@ COLON_PARAMETERS: Final = Dialect(parameter_format=":{}")
 PERCENT_PARAMETERS: Final = Dialect(parameter_format="%({})s")
 LIBPQ_IN_TRANSACTION: Final = 2, LIBPQ_IN_ERROR  # the first is PQTRANS_INTRANS
 GET_TRANSACTION_ID: Final = "SELECT txid_current_if_assigned()"
-
-_Result = TypeVar("_Result")
 
 
 class DriverConnection(NamedTuple):
@@ -92,20 +88,22 @@ class Adapter(ABC):
         return False
 
     @abstractmethod
-    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def run_in_transaction[Result](
+        self, operation: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Begin a transaction, run `operation` and commit. Roll back after an exception."""
 
     @abstractmethod
     async def abort(self) -> None:
         """Roll back the caller's transaction or, where that is not allowed, mark it as failed."""
 
-    async def join_or_commit(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def join_or_commit[Result](self, operation: Callable[[], Awaitable[Result]]) -> Result:
         """Run `operation` in the caller's transaction, or else in one of its own."""
         if self.has_transaction():
             return await operation()
         return await self.run_in_transaction(operation)
 
-    async def abort_on_error(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def abort_on_error[Result](self, operation: Callable[[], Awaitable[Result]]) -> Result:
         """Run `operation`. If it fails, make sure that the transaction does not commit."""
         try:
             return await operation()

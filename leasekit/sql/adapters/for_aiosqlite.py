@@ -1,9 +1,7 @@
 """The adapter for aiosqlite. Only `leasekit.langgraph` uses it, for transactions of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from leasekit.backends.base import Parameters, Row
 from leasekit.sql.adapters.base import (
@@ -13,8 +11,6 @@ from leasekit.sql.adapters.base import (
     TransactionWatch,
     describe_sqlite,
 )
-
-_Result = TypeVar("_Result")
 
 
 class AiosqliteAdapter(Adapter):
@@ -43,7 +39,9 @@ class AiosqliteAdapter(Adapter):
         """Return whether a transaction is open."""
         return bool(self._connection.in_transaction)
 
-    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def run_in_transaction[Result](
+        self, operation: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Run `operation` and commit."""
         try:
             await self.execute("BEGIN", {})

@@ -1,9 +1,6 @@
 """The adapter for Django 4.2 and later."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -19,8 +16,6 @@ from leasekit.sql.adapters.base import (
     describe_sqlite,
     watch_sqlite,
 )
-
-_Result = TypeVar("_Result")
 
 
 class DjangoAdapter(Adapter):
@@ -69,7 +64,9 @@ class DjangoAdapter(Adapter):
         """Return whether the caller is in an `atomic` block or a manual transaction."""
         return self._connection.in_atomic_block or self._describe().is_in_transaction
 
-    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def run_in_transaction[Result](
+        self, operation: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Run `operation` in an `atomic` block."""
         try:
             with transaction.atomic(using=self._connection.alias, savepoint=False):

@@ -4,10 +4,8 @@ They create their own cursors, because the connection's factories can change the
 placeholder style. A client-side cursor prepares no statement, so it also works through a pooler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import psycopg
 from psycopg.pq.abc import PGconn
@@ -28,14 +26,11 @@ from leasekit.sql.adapters.base import (
 # of the transaction instead.
 FAIL_TRANSACTION: Final = "DO $$ BEGIN RAISE 'leasekit.sql rejected this transaction'; END $$"
 
-_Result = TypeVar("_Result")
-_Connection = TypeVar("_Connection", bound="psycopg.BaseConnection[Any]")
 
-
-class _BasePsycopgAdapter(Adapter, Generic[_Connection]):
+class _BasePsycopgAdapter[Connection: "psycopg.BaseConnection[Any]"](Adapter):
     """What does not depend on whether the connection is asynchronous."""
 
-    def __init__(self, connection: _Connection) -> None:
+    def __init__(self, connection: Connection) -> None:
         super().__init__("postgresql", connection)
         # In pipeline mode, the driver does not know whether a transaction is open. A lost
         # connection keeps its mode, and must fail with its own error.
@@ -85,7 +80,9 @@ class PsycopgAdapter(_BasePsycopgAdapter["psycopg.Connection[Any]"]):
 
         return TransactionWatch(self.has_transaction, is_same)
 
-    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def run_in_transaction[Result](
+        self, operation: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Run `operation` in a `transaction` block."""
         with self._connection.transaction():
             return await operation()
@@ -125,7 +122,9 @@ class AsyncPsycopgAdapter(_BasePsycopgAdapter["psycopg.AsyncConnection[Any]"]):
 
         return TransactionWatch(self.has_transaction, is_same)
 
-    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def run_in_transaction[Result](
+        self, operation: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Run `operation` in a `transaction` block."""
         async with self._connection.transaction():
             return await operation()

@@ -1,9 +1,7 @@
 """The adapter for SQLAlchemy 2: connections and sessions, synchronous or not."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sqlalchemy import Connection, inspect, text
 from sqlalchemy.orm import Session
@@ -20,7 +18,6 @@ from leasekit.sql.adapters.base import (
 
 DRIVERS: Final = "pysqlite", "aiosqlite", "psycopg", "psycopg2", "asyncpg"
 
-_Result = TypeVar("_Result")
 RunSync = Callable[[Callable[[Any], Any]], Awaitable[Any]]
 
 
@@ -91,7 +88,9 @@ class SQLAlchemyAdapter(Adapter):
         bind = self._target.get_bind() if isinstance(self._target, Session) else None
         return isinstance(bind, Connection) and bind.in_transaction()
 
-    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def run_in_transaction[Result](
+        self, operation: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Run `operation` and commit."""
         await self._call(self._target.begin)
         try:
@@ -109,9 +108,9 @@ class SQLAlchemyAdapter(Adapter):
     def _connection(self) -> Connection:
         return self._target.connection() if isinstance(self._target, Session) else self._target
 
-    async def _call(self, function: Callable[[], _Result]) -> _Result:
+    async def _call[Result](self, function: Callable[[], Result]) -> Result:
         """Call a function that can use the database."""
         if self._run_sync is None:
             return function()
-        result: _Result = await self._run_sync(lambda _: function())
+        result: Result = await self._run_sync(lambda _: function())
         return result

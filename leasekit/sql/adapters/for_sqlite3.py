@@ -1,11 +1,8 @@
 """The adapter for the standard library's `sqlite3`, in each of its transaction modes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Awaitable, Callable
 from contextlib import closing
-from typing import TypeVar
 
 from leasekit.backends.base import Parameters, Row
 from leasekit.sql.adapters.base import (
@@ -16,8 +13,6 @@ from leasekit.sql.adapters.base import (
     describe_sqlite,
     watch_sqlite,
 )
-
-_Result = TypeVar("_Result")
 
 
 class SQLiteAdapter(Adapter):
@@ -53,7 +48,9 @@ class SQLiteAdapter(Adapter):
         """Return whether a transaction is open, unless one always is."""
         return self._connection.in_transaction and self._autocommit is not False
 
-    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def run_in_transaction[Result](
+        self, operation: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Run `operation` and commit."""
         if not self._connection.in_transaction:
             self._connection.execute("BEGIN")

@@ -7,8 +7,6 @@ The tests need Playwright, and Chromium on PATH or in $CHROMIUM:
 The page is opened offline from a file. Any console message or network request fails the test.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Test the page's languages, layout, printing, escaping and accessibility."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

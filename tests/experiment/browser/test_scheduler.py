@@ -1,8 +1,6 @@
 """Test the interactive scheduler and the guarantee tables."""
 # ruff: noqa: RUF001 - the page uses typographic apostrophes
 
-from __future__ import annotations
-
 import random
 
 from experiment.web.build import configs_by_name

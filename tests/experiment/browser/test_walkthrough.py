@@ -1,8 +1,6 @@
 """Test the step-by-step walkthrough, including the choice of when worker A resumes."""
 # ruff: noqa: RUF001 - the page uses typographic apostrophes
 
-from __future__ import annotations
-
 from tests.experiment.browser.base import (
     PHONE,
     BrowserTestCase,

@@ -1,7 +1,5 @@
 """Replay random walks from the page in the model checker, and compare every state."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

@@ -6,8 +6,6 @@ therefore runs in a thread pool, where it opens and closes its own connection.
 This module does not depend on the harness that tests it, so you can copy it into your program.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time
@@ -28,7 +26,7 @@ TTL_MS = 8000  # must exceed the busy timeout (5 s) plus the renewal interval (T
 DATABASE_THREADS = ThreadPoolExecutor(3)
 
 
-async def in_thread(call: Callable[..., T], *arguments: object) -> T:
+async def in_thread[T](call: Callable[..., T], *arguments: object) -> T:
     """Run a blocking call in the database thread pool and return its result."""
     return await asyncio.get_running_loop().run_in_executor(DATABASE_THREADS, call, *arguments)
 

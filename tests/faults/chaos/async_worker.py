@@ -25,8 +25,6 @@ Exit status:
 Requires POSIX signals.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """The options and exit statuses that both harnesses share."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Sequence

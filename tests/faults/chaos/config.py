@@ -1,7 +1,5 @@
 """The settings, clock and job names that the supervisor and its workers share."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The record of a run: the events that workers log, and the faults that they suffered."""
 
-from __future__ import annotations
-
 import json
 import os
 from enum import Enum

@@ -1,7 +1,5 @@
 """Pause and kill workers at random, and record each fault. This runs in the parent process."""
 
-from __future__ import annotations
-
 import multiprocessing
 import random
 import signal

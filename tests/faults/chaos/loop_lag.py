@@ -1,7 +1,5 @@
 """Measure event loop lag while another process repeatedly holds the database's write lock."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import signal

@@ -1,7 +1,5 @@
 """Load, create and open the store under test, and retry its calls."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import sys
@@ -100,7 +98,7 @@ class UnfencedSink(FencedSink):
         return "written"
 
 
-def retry(call: Callable[[], T]) -> T:
+def retry[T](call: Callable[[], T]) -> T:
     """Retry a call after store errors, including `OutcomeUnknown`, for up to `TIMEOUT_SECONDS`.
 
     Retrying is safe even if the first call took effect. A repeated write returns "replay", and a

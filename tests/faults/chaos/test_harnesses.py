@@ -1,7 +1,5 @@
 """Unit tests of the chaos harnesses. The `examples` stage of .ci/run runs them with real faults."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sqlite3

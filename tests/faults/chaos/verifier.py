@@ -1,7 +1,5 @@
 """Check the final state of the stores against the workers' logs."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from tests.faults.chaos.config import NEVER, ChaosConfig, job_name

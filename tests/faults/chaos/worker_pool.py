@@ -40,8 +40,6 @@ Exit status:
 Requires POSIX signals.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -1,7 +1,5 @@
 """Check the files that crash_worker.py leaves behind after a fault."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from contextlib import closing

@@ -6,8 +6,6 @@ The worker acknowledges each operation by sending its return value to the parent
 exception, it waits while the parent inspects the files, and then retries the operation.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

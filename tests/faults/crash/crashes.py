@@ -42,8 +42,6 @@ Limitations:
 - Writes to shared memory (`-shm`) use no system calls, so they are never interrupted.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

@@ -21,8 +21,6 @@ never occurred: published, merged, refused, in conflict, killed.
 the atomic exchange of two files, and `look` skips the check of the file that was replaced.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

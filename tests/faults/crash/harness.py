@@ -1,7 +1,5 @@
 """Fault points, failure reporting and strace options shared by the crash harnesses."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -11,8 +11,6 @@ The model makes these assumptions:
 - Memory-mapped writes to the `-shm` file are not traced, so that file may contain anything.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Iterator

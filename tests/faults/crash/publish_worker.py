@@ -3,8 +3,6 @@
 python3 tests/faults/crash/publish_worker.py DIRECTORY JOBS synced|unsynced
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -21,8 +21,6 @@ holder must remove all leftover temporary files.
 The exit status is 1 if a check fails or the control loses nothing.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

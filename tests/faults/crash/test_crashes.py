@@ -4,8 +4,6 @@
 python3 tests/faults/crash/test_crashes.py
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

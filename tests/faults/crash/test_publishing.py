@@ -4,8 +4,6 @@
 python3 tests/faults/crash/test_publishing.py
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import unittest

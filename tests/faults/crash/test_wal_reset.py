@@ -7,8 +7,6 @@ marks frames of the new WAL as copied, and they are lost. The control is a worke
 that has neither of the two locks that prevent this.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import subprocess

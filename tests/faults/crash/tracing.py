@@ -1,7 +1,5 @@
 """Run crash_worker.py under strace, and find the points at which to inject faults."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -6,8 +6,6 @@ It never retries and has no timeout. It uses plain sockets, because shell worker
 job and `http.client` is slow to import.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

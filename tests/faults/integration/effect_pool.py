@@ -1,7 +1,5 @@
 """A pool of workers with a short TTL, which replaces those that the test kills or terminates."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """An HTTP server that stands in for a mail or payment service. It does not deduplicate."""
 
-from __future__ import annotations
-
 import random
 import socket
 import threading

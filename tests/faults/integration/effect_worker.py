@@ -3,8 +3,6 @@
 A job whose payload is true uses `check`, except on a shell worker, which has no such option.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

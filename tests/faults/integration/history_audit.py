@@ -1,7 +1,5 @@
 """Compare the history with the journals of the processes, and with the final state."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter, defaultdict
 from datetime import datetime

@@ -14,8 +14,6 @@ A process appends to its own file, whose name is its `HOST:PID`. The kinds of en
     killed          the test sent SIGKILL, or the process is about to send it to itself
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections import defaultdict

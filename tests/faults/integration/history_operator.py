@@ -1,7 +1,5 @@
 """An operator who cancels, retries and resolves work at random, and keeps a journal."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 
@@ -56,7 +54,7 @@ class Operator:
         record = partial(self._journal.write, "acted", name=target[0], event=event)
         try:
             action(*target)
-        except (leasekit.Done, ValueError):
+        except leasekit.Done, ValueError:
             return
         except Exception as error:
             if not is_transient(error):

@@ -1,7 +1,5 @@
 """Run workers, holders and an operator under faults, and collect the evidence for the audit."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import logging

@@ -1,7 +1,5 @@
 """Queue workers and holders that misbehave on purpose, and record what they see in a journal."""
 
-from __future__ import annotations
-
 import logging
 import os
 import random

@@ -5,8 +5,6 @@ It starts a temporary `postgres` server, and prints the figures of each 1,000-jo
 python3 -m unittest tests.faults.integration.test_effects
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys

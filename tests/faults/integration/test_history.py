@@ -6,8 +6,6 @@ another schedule.
 python3 -m unittest tests.faults.integration.test_history
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -3,8 +3,6 @@
 python3 -m unittest tests.faults.integration.test_postgres
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from typing import Any

@@ -5,8 +5,6 @@
 Set CHAOS_SEED to reproduce the timing of the pauses.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sqlite3

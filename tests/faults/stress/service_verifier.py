@@ -61,7 +61,7 @@ def parse(text):
     """Decode JSON. Return anything else unchanged, so that it fails the comparisons."""
     try:
         return json.loads(text)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return text
 
 

@@ -221,7 +221,7 @@ class LeaseWorkload(Workload):
                     raise IntentionalRollback
         except IntentionalRollback:
             self.log.record("rollback", ROLLED_BACK)
-        except (LeaseLost, Fenced):
+        except LeaseLost, Fenced:
             self.log.record(operation, REFUSED)
         else:
             self.log.record(operation, WRITE, *facts)

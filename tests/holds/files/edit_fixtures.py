@@ -1,7 +1,5 @@
 """A base class for tests of editing files."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from tests.holds.files.output_fixtures import UnprivilegedTestCase

@@ -1,7 +1,5 @@
 """Fixtures for tests of output files: an unprivileged user and a fake lease client."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

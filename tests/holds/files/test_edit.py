@@ -1,7 +1,5 @@
 """`edit` replaces a file only if its content is unchanged since it was copied."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

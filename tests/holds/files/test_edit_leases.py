@@ -1,7 +1,5 @@
 """An edit's lease makes other writers wait, but the content decides whether it may publish."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3

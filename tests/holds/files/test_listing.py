@@ -1,7 +1,5 @@
 """Test that the index of staging directories agrees with a listing, or falls back to one."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import random

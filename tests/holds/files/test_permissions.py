@@ -1,7 +1,5 @@
 """Publishing preserves a file's ACL and extended attributes, and never widens access."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """The output file of `hold`: path resolution, preserved metadata and rejected targets."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

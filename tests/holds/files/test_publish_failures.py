@@ -1,7 +1,5 @@
 """Failures after the work has succeeded: retries, kept output and syncing."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

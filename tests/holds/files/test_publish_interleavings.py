@@ -1,7 +1,5 @@
 """Model-check the steps that fence a file, over every interleaving of three holders."""
 
-from __future__ import annotations
-
 import random
 import tempfile
 import unittest

@@ -1,7 +1,5 @@
 """File digests, writer detection and atomic exchange on a real file system."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -8,8 +8,6 @@ external writer follows no protocol: it replaces, deletes, overwrites or appends
 its word is the number of that write.
 """
 
-from __future__ import annotations
-
 import unittest
 from collections.abc import Iterator
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """An edited copy that was not published is kept and reported until it can be pruned."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

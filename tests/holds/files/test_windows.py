@@ -1,7 +1,5 @@
 """Behaviour specific to Windows. `.ci/windows` runs these tests under Wine."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -262,7 +262,7 @@ class RecordingTest(RecordingTestCase):
             post = partial(async_http_client(transport=httpx2.MockTransport(serve)).post, URL_PATH)
             try:
                 reply = await asyncio.wait_for(post(json={"model": "primary", "input": "a"}), 0.5)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 reply = await post(json={"model": "fallback", "input": "a"})
             return reply.json()["id"]
 

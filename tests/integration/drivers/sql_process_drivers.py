@@ -3,8 +3,6 @@
 Each function sends its inserts to the database before it reports BEFORE_COMMIT.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from functools import cache
@@ -69,7 +67,7 @@ def with_psycopg_and_idle_timeout(script: Script, held: Held) -> None:
                 # Last, so that a slow machine cannot reach the timeout between earlier statements.
                 connection.execute("SET LOCAL idle_in_transaction_session_timeout = '1s'")
                 script.report(Event.BEFORE_COMMIT)
-        except (psycopg.errors.IdleInTransactionSessionTimeout, psycopg.OperationalError):
+        except psycopg.errors.IdleInTransactionSessionTimeout, psycopg.OperationalError:
             script.report(Event.DISCONNECTED)
             raise
         script.report(Event.AFTER_COMMIT)

@@ -1,7 +1,5 @@
 """A worker that runs one transaction under a lease, reports its progress, and pauses on request."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

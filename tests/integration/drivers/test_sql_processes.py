@@ -3,8 +3,6 @@
 python3 -m unittest tests.integration.drivers.test_sql_processes
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

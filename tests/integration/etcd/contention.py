@@ -1,7 +1,5 @@
 """Workers that compete for leases on a real server and report the result of each call."""
 
-from __future__ import annotations
-
 import importlib
 import multiprocessing
 import random
@@ -235,7 +233,7 @@ class WorkerGroup:
         for pipe in [pipe for pipe in self.open_pipes if pipe in ready]:
             try:
                 self.reports.append(pipe.recv())
-            except (EOFError, ConnectionResetError):
+            except EOFError, ConnectionResetError:
                 self.open_pipes.remove(pipe)
         return len(self.open_pipes) == before
 

@@ -1,7 +1,5 @@
 """Invariants of a finished run. Each check reports one line per violation."""
 
-from __future__ import annotations
-
 import bisect
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

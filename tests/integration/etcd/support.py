@@ -4,8 +4,6 @@ The proxy applies one step of its plan to each transaction. It forwards all read
 after the last step.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading

@@ -7,8 +7,6 @@ cluster's leader, is killed after enough writes are acknowledged and restarted a
 fail, three times in all. With LEASES_MAJORITY=1, a majority of the etcd cluster is also killed.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """Test that each invariant check detects its violation and accepts a valid history."""
 
-from __future__ import annotations
-
 import unittest
 from typing import Final
 

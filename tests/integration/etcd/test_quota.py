@@ -1,7 +1,5 @@
 """Fill etcd to its quota, and recover with the commands in docs/guides/etcd.md."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import unittest

@@ -1,7 +1,5 @@
 """Test how the etcd store handles lost responses and error responses."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

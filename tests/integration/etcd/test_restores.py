@@ -1,7 +1,5 @@
 """Restore backups on real servers while clients are connected, with and without `reconcile`."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import tempfile

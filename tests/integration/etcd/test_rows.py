@@ -1,7 +1,5 @@
 """Test the etcd store's rows and endpoint handling on a real server."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

@@ -4,8 +4,6 @@ The stores are imported through their aliases in examples/. This module uses no 
 mypy compares each class with its protocol.
 """
 
-from __future__ import annotations
-
 import os
 import unittest
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 python3 -m unittest tests.integration.postgres.test_commands
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 

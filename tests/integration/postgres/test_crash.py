@@ -5,8 +5,6 @@ Requires the `postgres` server of tools/servers.
     python3 -m unittest tests.integration.postgres.test_crash
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -3,8 +3,6 @@
 python3 -m unittest tests.integration.postgres.test_hold
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

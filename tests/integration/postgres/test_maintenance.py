@@ -3,8 +3,6 @@
 python3 -m unittest tests.integration.postgres.test_maintenance
 """
 
-from __future__ import annotations
-
 from unittest import mock
 
 import psycopg

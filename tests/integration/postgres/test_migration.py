@@ -3,8 +3,6 @@
 python3 -m unittest tests.integration.postgres.test_migration
 """
 
-from __future__ import annotations
-
 from typing import Final
 from unittest import mock
 

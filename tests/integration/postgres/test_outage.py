@@ -3,8 +3,6 @@
 python3 -m unittest tests.integration.postgres.test_outage
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

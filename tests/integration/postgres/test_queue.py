@@ -3,8 +3,6 @@
 python3 -m unittest tests.integration.postgres.test_queue
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import threading

@@ -5,8 +5,6 @@ Requires the `postgres` server of tools/servers.
     python3 -m unittest tests.integration.postgres.test_queue_machines
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

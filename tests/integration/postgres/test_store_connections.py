@@ -1,7 +1,5 @@
 """Drop the PostgreSQL store's connection at each point where the outcome differs."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

@@ -1,7 +1,5 @@
 """Test opening the PostgreSQL store with missing tables, unusual defaults and held locks."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -6,8 +6,6 @@ Ordering does not depend on sleeps: one client pauses before COMMIT until the se
 the other is waiting for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test what the PostgreSQL store's transaction blocks allow, and which misuse they detect."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -6,8 +6,6 @@ A job is due every five minutes and has the time in its name. All machines start
 moment and wait for its lease.
 """
 
-from __future__ import annotations
-
 import signal
 from typing import Final
 

@@ -1,7 +1,5 @@
 """SQLAlchemy URLs and passwords, on a PostgreSQL server that requires one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Base classes that run tests of `hold`, the queue and the command on PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 import time
 import unittest

@@ -1,7 +1,5 @@
 """Chaos test support: run eight workers, disrupt their database, and verify the final state."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Create worker processes that have already imported the database drivers and frameworks."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import threading

@@ -1,7 +1,5 @@
 """Run the Python example of a guide and compare its output with the page."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Three simulated machines that share one PostgreSQL server."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

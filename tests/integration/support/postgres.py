@@ -1,7 +1,5 @@
 """Test fixtures: a real PostgreSQL server, and helpers that synchronize concurrent clients."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import socket

@@ -4,8 +4,6 @@ A job alternates between incrementing its counter and performing a `record_once`
 adds an entry to the table `journal`, and is acknowledged in a file after its commit.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import random

@@ -1,7 +1,5 @@
 """Empty application and lease databases, on SQLite and on PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import tempfile

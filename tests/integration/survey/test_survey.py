@@ -1,7 +1,5 @@
 """Test the comparison harness without third-party libraries."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import io

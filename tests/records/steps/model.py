@@ -30,8 +30,6 @@ is assumed. Only safety is checked, and only within `EffectBounds`.
 `model_attempts` extends this model with every verdict, lost replies to them, and attempt counts.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

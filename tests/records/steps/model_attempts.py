@@ -12,8 +12,6 @@ it. These moves are added to those of the base model:
 - A worker that allows only one attempt gives the job up.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from enum import Enum
 from functools import cache

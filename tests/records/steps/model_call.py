@@ -4,8 +4,6 @@ A coroutine cannot be copied, so this module restarts it and replays the respons
 requests. `tests.records.steps.model` decides the responses.
 """
 
-from __future__ import annotations
-
 import types
 from collections.abc import Callable, Generator, Hashable
 from contextlib import AbstractContextManager, closing, nullcontext

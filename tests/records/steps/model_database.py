@@ -4,8 +4,6 @@ The transactions run the real stores and transitions. Only what the product does
 `leases.py` is restated here. `test_model` compares `Database.read_step` and `forget` with the SQL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial

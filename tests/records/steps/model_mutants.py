@@ -1,7 +1,5 @@
 """The controls of the model check. Each wraps one real function so that it ignores one rule."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial

@@ -1,7 +1,5 @@
 """Model-check effects. `tests.records.steps.model` describes the model and what it leaves out."""
 
-from __future__ import annotations
-
 import unittest
 from contextlib import closing
 from typing import Final
