@@ -30,6 +30,7 @@ SUBCOMMANDS: Final = {
     "resolve": "record what became of an effect whose outcome is unknown",
     "forget": "remove finished jobs, so that their names can be reused",
     "retention": "show or set how much history is kept",
+    "migrate": "migrate the queue of an earlier release",
     "backup": "copy a SQLite database, even while it is in use",
     "check": "check the database for damage, without modifying it",
     "salvage": "copy the readable rows of a corrupt database to a new file",

@@ -25,6 +25,7 @@ PUBLIC_SPELLINGS = {
     "_OMITTED": "...",
     "_Block": "AbstractContextManager[psycopg.Connection]",
     "_Duration": "timedelta",
+    "_Row": "LeaseRow | SinkRow",
     "RowT": "LeaseRow | SinkRow",
     "HoldContextManager": "AbstractContextManager[Held]",
     "EditContextManager": "AbstractContextManager[HeldCopy]",

@@ -20,7 +20,7 @@ FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
 MAX_BATCH_BYTES: Final = 1024 * 1024  # of payloads or results; the one that reaches it is the last
 LIBPQ_IN_ERROR: Final = 3  # PQTRANS_INERROR
 QUEUE_TABLE: Final = "leases_queue"
-OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.records.jobs.schema`
+OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.records.migrations`
 
 Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
@@ -35,6 +35,7 @@ class Dialect(dict[str, str]):
         {now}                         the database's time, in milliseconds
         {ascii_length}                a function that returns the length of ASCII text
         {tables}                      a relation with the `name` of each existing table
+        {queue_columns}               likewise, of each column of the queue's table
         {can_write}                   whether this role may read, insert into and delete from `name`
         {can_create}                  whether this role may create tables
         {for_update}                  locks the selected rows until the transaction ends
@@ -114,7 +115,10 @@ class Transaction(Protocol):
         """Run one more query, with enough time to receive about `reply_bytes`."""
 
     def change_schema(self, statements: Iterable[str]) -> None:
-        """Run DDL, without a limit on how long it takes."""
+        """Run statements now, without a limit on how long they or later ones take."""
+
+    def flush(self) -> None:
+        """Run the deferred statements now."""
 
     def execute(self, statement: str, parameters: Parameters) -> None:
         """Run a statement that may change any number of rows."""

@@ -15,6 +15,7 @@ from leasekit.backends.sqlite.backend import SQLiteSession
 from leasekit.backends.urls import locate_existing, locate_pooled
 from leasekit.errors import Done, JobNotFound
 from leasekit.holds.default_database import check_default_database
+from leasekit.records import migrations
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.recorder import prune_expired
 from leasekit.records.jobs import sql, transitions, values
@@ -22,7 +23,8 @@ from leasekit.records.jobs.events import describe_cancel, describe_retry
 from leasekit.records.jobs.names import check_job_name, check_queue_name, quoted
 from leasekit.records.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.records.jobs.outcomes import JobResult
-from leasekit.records.jobs.schema import DEFAULT_QUEUE, check_single_queue
+from leasekit.records.jobs.queues import check_single_queue
+from leasekit.records.jobs.schema import DEFAULT_QUEUE, VERSION
 from leasekit.records.jobs.store import JobStore, JobUpdate
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.leases.rules import CANCEL_OWNER
@@ -48,7 +50,8 @@ def add(
     Names are unique across all queues of a database. Adding a job again with the same payload and
     queue leaves it unchanged, whatever its state, so the call is idempotent. To repeat a job, give
     each run its own name, such as `"report/2026-12-02"`. The SQLite file and the tables are created
-    or migrated if necessary.
+    if necessary. A call without names also migrates an earlier release's queue, as `leases migrate`
+    does.
 
     Args:
         *names: Job names. A name must not be empty, contain NUL, start with `file://` or exceed 16
@@ -108,7 +111,8 @@ def prepare_add(
     names: Sequence[str], payload: object, queue: str, delay: float | timedelta, priority: int
 ) -> Callable[[Session], int]:
     """Validate the arguments of `add`, and return the call that adds the jobs."""
-    return partial(_add, names, check_new_jobs(names, payload, queue, delay, priority), ())
+    options = check_new_jobs(names, payload, queue, delay, priority)
+    return partial(_add, names, options, ()) if names else partial(_migrate, options)
 
 
 def prepare_add_many(
@@ -132,6 +136,12 @@ def _add(
     names: Sequence[str], options: JobOptions, payloads: Sequence[str | None], session: Session
 ) -> int:
     return retry_briefly(lambda: JobStore(session).add(names, options, payloads))
+
+
+def _migrate(options: JobOptions, session: Session) -> int:
+    if retry_briefly(partial(migrations.read_version, session)) != VERSION:  # without a write lock
+        retry_briefly(partial(migrations.migrate, session))
+    return _add((), options, (), session)
 
 
 def cancel(name: str, *, db: DatabaseArgument = None) -> None:

@@ -9,7 +9,7 @@ from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavail
 from leasekit.queue.results import parse_result
 from leasekit.records.events import sql as event_sql
 from leasekit.records.events.reader import Event, has_history, parse_event, real_path
-from leasekit.records.jobs import schema, sql, values
+from leasekit.records.jobs import sql, values
 from leasekit.records.steps.model import Effect
 from leasekit.records.steps.step_order import StepOrder
 from leasekit.records.steps.store import parse_effect
@@ -97,11 +97,11 @@ class Details(NamedTuple):
 
 
 class DetailsReader:
-    """Reads the details of names from a queue of one version, without modifying the database."""
+    """Reads the details of names without modifying the database."""
 
-    def __init__(self, backend: Backend, version: int) -> None:
+    def __init__(self, backend: Backend, *, has_queue: bool) -> None:
         self._backend = backend
-        self._version = version
+        self._has_queue = has_queue
         self._has_history = has_history(backend)
 
     def read(self, name: str, *, is_listed: bool) -> Details:
@@ -109,17 +109,14 @@ class DetailsReader:
         details = self._read_history(name)
         if not is_listed and not details.history:
             details = self._read_history(self._backend.local_host + real_path(name))
-        if self._version == schema.NO_QUEUE:
+        if not self._has_queue:
             return details
-        templates = [sql.GET_PAYLOAD, sql.GET_RESULT]
-        if self._version > schema.VERSION_WITHOUT_EFFECTS:
-            templates.append(sql.LIST_STEPS)
-        queries = [(schema.for_version(each, self._version), {"name": name}) for each in templates]
-        _, (payloads, results, *steps) = self._backend.scan(*queries)
+        templates = sql.GET_PAYLOAD, sql.GET_RESULT, sql.LIST_STEPS
+        queries: list[Query] = [(each, {"name": name}) for each in templates]
+        _, (payloads, results, steps) = self._backend.scan(*queries)
         for (payload,) in payloads:
             details = details._replace(payload=_decode(payload))
-        if steps:
-            details = details._replace(steps=_parse_steps(steps[0]))
+        details = details._replace(steps=_parse_steps(steps))
         try:
             return details._replace(result=parse_result(self._backend, name, list(results)))
         except JobNotFound, JobUnfinished, JobFailed:

@@ -1,4 +1,4 @@
-"""Read a job's result, without modifying the database."""
+"""Read a job's result."""
 
 import time
 from datetime import timedelta
@@ -9,7 +9,8 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS, RetryPolicy, is_transient
 from leasekit.backends.urls import locate_pooled, require_existing
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerBusy
-from leasekit.records.jobs import schema, sql, values
+from leasekit.records import migrations
+from leasekit.records.jobs import sql, values
 from leasekit.util.durations import wait_seconds
 from leases import check_name, raise_if_interrupt
 
@@ -18,10 +19,11 @@ POLL_FRACTION: Final = 1 / 10  # of the time waited so far, which is then the mo
 
 
 def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgument = None) -> Any:
-    """Return the result of a job, without modifying the database.
+    """Return the result of a job.
 
     The result is committed together with the job's completion, so it always comes from the attempt
-    that completed the job. It can be read any number of times, until the job is forgotten.
+    that completed the job. It can be read any number of times, until the job is forgotten. The
+    call changes nothing, except that it migrates an earlier release's queue on SQLite.
 
     Args:
         name: Name of the job, in any queue.
@@ -90,14 +92,10 @@ class ResultPoller:
                 if is_transient(error):
                     raise
         require_existing(self.backend)
-        return schema.read_any_version(self.backend, self._read_version)
-
-    def _read_version(self, version: int) -> list[Row]:
-        if version == schema.NO_QUEUE:
+        self._expects_queue = migrations.has_queue(self.backend)
+        if not self._expects_queue:
             return []
-        self._expects_queue = version > schema.OLD_VERSION
-        query = schema.for_version(sql.GET_RESULT, version), {"name": self._name}
-        return self.backend.read(query).results[0]
+        return self.backend.read((sql.GET_RESULT, {"name": self._name})).results[0]
 
 
 def parse_result(backend: Backend, name: str, rows: list[Row]) -> Any:

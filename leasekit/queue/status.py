@@ -1,4 +1,4 @@
-"""List jobs and held leases, without modifying the database."""
+"""List jobs and held leases."""
 
 import math
 from collections import Counter
@@ -12,10 +12,12 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.queue.details import Details, DetailsReader
+from leasekit.records import migrations
 from leasekit.records.events.reader import has_history
-from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs import sql
 from leasekit.records.jobs.names import check_queue_name
-from leasekit.records.jobs.reasons import ReasonKind, decode_reason
+from leasekit.records.jobs.outcomes import ReasonKind
+from leasekit.records.jobs.queues import check_single_queue
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 
@@ -28,7 +30,7 @@ def find_requeued(backend: Backend, queue: str | None) -> Iterator[str]:
     """
 
     def read() -> Iterator[str]:
-        if not has_history(backend) or schema.read_version(backend) != schema.VERSION:
+        if not has_history(backend) or not migrations.has_queue(backend):
             return iter(())
         _, (rows,) = backend.scan((sql.LIST_REQUEUED, {"queue": queue}))
         return (name for (name,) in rows)
@@ -144,6 +146,7 @@ class _StatusRow(NamedTuple):
     due: int
     worker: str | None  # of a job's unfinished attempt
     reason: str | None
+    reason_kind: str | None
     queue: str | None
     priority: int
     holder: str | None  # of its lease
@@ -220,7 +223,7 @@ class Report:
         """Iterate over the open jobs that have yet to get the lock of their fence."""
         for row in self._rows():
             is_open = row.state in ("running", "waiting", "free again")
-            if is_open and decode_reason(row.reason).kind is ReasonKind.BLOCKED:
+            if is_open and row.reason_kind == ReasonKind.BLOCKED:
                 yield row.name
 
     def ended(self) -> tuple[Job, ...]:
@@ -263,7 +266,9 @@ class Report:
 def status(
     *names: str, done: bool = False, queue: str | None = None, db: DatabaseArgument = None
 ) -> Status:
-    """Return a snapshot of the jobs and of other held leases, without modifying the database.
+    """Return a snapshot of the jobs and of other held leases.
+
+    This changes nothing, except that it migrates an earlier release's queue on SQLite.
 
     Args:
         *names: Count and list only these names, even if they are done. Unknown names are omitted. A
@@ -299,11 +304,10 @@ def read_report(
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
-    schema.check_single_queue(backend, queue)
+    check_single_queue(backend, queue)
     selection = _Selection(tuple(dict.fromkeys(names)), queue, done or bool(names), list_jobs)
-    read = partial(_read_snapshot, backend, selection)
     with backend.keep_connected():
-        return retry_briefly(partial(schema.read_any_version, backend, read))
+        return retry_briefly(partial(_read_snapshot, backend, selection))
 
 
 class _Selection(NamedTuple):
@@ -319,10 +323,9 @@ class _Selection(NamedTuple):
         return [(every, {"queue": self.queue})]
 
 
-def _read_snapshot(backend: Backend, selection: _Selection, version: int) -> Report:
+def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
     names, queue, list_done, list_jobs = selection
-    has_queue = version != schema.NO_QUEUE
-    has_effects = version > schema.VERSION_WITHOUT_EFFECTS
+    has_queue = migrations.has_queue(backend)
     summaries: list[Query] = []
     jobs: list[Query] = []
     holds: list[Query] = []
@@ -338,18 +341,15 @@ def _read_snapshot(backend: Backend, selection: _Selection, version: int) -> Rep
     if queue is None and backend.read((sql.HAS_LEASES, {})).results[0]:
         end = f"{sql.IS_NOT_JOB if has_queue else ''} ORDER BY resource"
         holds = selection.queries(sql.STATUS_OF_LEASE + end, sql.STATUS_OF_HELD_LEASES + end)
-        if has_effects:
+        if has_queue:
             unknown = sql.STATUS_OF_UNKNOWN_HOLD + end, sql.STATUS_OF_UNKNOWN_HOLDS + end
             holds += selection.queries(*unknown)
-    if has_effects:
+    if has_queue:
         intents = selection.queries(sql.LIST_OPEN_INTENTS_OF_NAME, sql.LIST_OPEN_INTENTS)
         if list_jobs and not names:
             missing = [(sql.LIST_MISSING_RESULTS, {})]
 
-    queries = [
-        (schema.for_version(template, version), values)
-        for template, values in (*intents, *missing, *summaries, *jobs, *holds)
-    ]
+    queries = *intents, *missing, *summaries, *jobs, *holds
     now, results = backend.read(*queries) if names else backend.scan(*queries)
     remaining: Iterator[Iterable[Row]] = iter(results)
     report = Report(now, chain.from_iterable(islice(remaining, len(intents))), list_done=list_done)
@@ -363,7 +363,7 @@ def _read_snapshot(backend: Backend, selection: _Selection, version: int) -> Rep
         report.add_list(rows, is_counted=False)
     if names and list_jobs:
         listed = {job.name for job in report.jobs()}
-        reader = DetailsReader(backend, version)
+        reader = DetailsReader(backend, has_queue=has_queue)
         for name in names:
             if name in listed or queue is None:
                 report.details[name] = reader.read(name, is_listed=name in listed)

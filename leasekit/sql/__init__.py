@@ -160,7 +160,7 @@ def record_once(connection: object, held: Held, step: str) -> bool:
     once, however many attempts the job needs. The step's operation ID is the same in every attempt
     and after `retry`, and changes after `forget`.
 
-    The first call of a hold creates or migrates the queue's tables in the lease database if
+    The first call of a hold creates the queue's tables in the lease database if
     necessary. An exception ends the transaction as in `fence`, whose exceptions can also occur.
 
     Args:

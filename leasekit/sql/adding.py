@@ -12,13 +12,14 @@ from leasekit.backends.retry import ConflictLimit
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
-from leasekit.records.jobs.schema import EFFECT_TABLE, check_version
+from leasekit.records.jobs.schema import EFFECT_TABLE, VERSION, check_version
+from leasekit.records.migrations import describe_old_version
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
 
 MAX_PIECE_NAMES: Final = 500  # each is a parameter, of which a statement can have only so many
 SAVEPOINT: Final = "leases_add"
-# The table of effects came with the queue's current version.
+# A queue without the table of effects must be migrated, so it counts as missing.
 LOCK_SQLITE: Final = f"DELETE FROM main.{EFFECT_TABLE} WHERE 0"
 LIST_SCHEMAS: Final = f"""
 SELECT CAST(nspname AS text), pg_table_is_visible(queue.oid)
@@ -29,7 +30,9 @@ WHERE relname = '{QUEUE_TABLE}' AND EXISTS (
 )
 """
 SERVER_NOW: Final = "CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)"
-ADVICE: Final = "to create or migrate it, call leasekit.add(db=...) once, without a name"
+ADVICE: Final = (
+    "to create or migrate it, run `leases migrate`, or call leasekit.add(db=...) without a name"
+)
 
 _NumberedName = tuple[str, int]
 
@@ -141,8 +144,11 @@ async def _add_piece(
             try:
                 if count < len(jobs):
                     refuse_conflicts(options, map(_decode, await run(sql.LIST_DIFFERING_JOBS)))
-            except TransactionConflict:  # a job was just forgotten, unless the queue was migrated
-                check_version((await run("SELECT max(version) FROM {schema}leases_schema"))[0][0])
+            except TransactionConflict:  # a job was just forgotten, unless the version differs
+                ((version,),) = await run("SELECT max(version) FROM {schema}leases_schema")
+                check_version(version)
+                if version not in (None, VERSION):
+                    raise ValueError(describe_old_version(version)) from None
                 raise
             return count
 

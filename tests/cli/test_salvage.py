@@ -45,8 +45,8 @@ class SalvageTest(DatabaseTestCase):
     def test_latest_version_of_a_duplicate_effect_is_kept(self):
         self.run_in_process("add")
         self.execute("""INSERT INTO leases_effect VALUES
-            ('job', 'step0', 'key', 'cleared', 1, 1, 0, 0, 0, 1, 'id', NULL, NULL),
-            ('job', 'step1', 'key', 'open', 2, 2, 0, 0, 0, 2, 'id', NULL, NULL)""")
+            ('job', 'step0', 'key', 'cleared', 1, 1, 0, 0, 0, 1, 'id', NULL, NULL, NULL),
+            ('job', 'step1', 'key', 'open', 2, 2, 0, 0, 0, 2, 'id', NULL, NULL, NULL)""")
         self.replace_bytes("leases_effect", b"step0", b"step1")
         self.salvage()
         self.assertEqual(self.query("SELECT state, attempt FROM leases_effect"), [("open", 2)])
@@ -54,8 +54,8 @@ class SalvageTest(DatabaseTestCase):
     def test_result_of_a_forgotten_effect_does_not_come_back(self):
         self.run_in_process("add")
         self.execute("""INSERT INTO leases_effect VALUES
-            ('job', 'step0', 'key', 'done', 1, 1, 0, 0, 1, 1, 'id', NULL, '1'),
-            ('job', 'step1', 'key', 'forgotten', 1, 1, 0, 0, 1, 1, 'id', NULL, NULL)""")
+            ('job', 'step0', 'key', 'done', 1, 1, 0, 0, 1, 1, 'id', NULL, NULL, '1'),
+            ('job', 'step1', 'key', 'forgotten', 1, 1, 0, 0, 1, 1, 'id', NULL, NULL, NULL)""")
         self.replace_bytes("leases_effect", b"step0", b"step1")
         self.salvage()
         self.assertEqual(self.query("SELECT state FROM leases_effect"), [("forgotten",)])
@@ -283,7 +283,7 @@ class SalvageTest(DatabaseTestCase):
     def test_later_version_is_refused_even_with_more_rows_and_columns(self):
         add("job", db=self.db)
         self.execute("""PRAGMA journal_mode = DELETE;
-            ALTER TABLE leases_schema ADD note; INSERT INTO leases_schema VALUES (5, 'x')""")
+            ALTER TABLE leases_schema ADD note; INSERT INTO leases_schema VALUES (99, 'x')""")
         self.assert_refused("salvage", "new.db", message="upgrade leases")
 
 

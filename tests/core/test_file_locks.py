@@ -14,7 +14,7 @@ import leases
 from leasekit import hold
 from leasekit.backends.sqlite.backend import SQLiteSession
 from leasekit.holds.renewal import RenewalScheduler
-from leasekit.records.jobs import schema
+from leasekit.records import migrations
 from leases import LeaseTable
 from tests.core.helpers import (
     JOURNAL_MODES,
@@ -319,7 +319,7 @@ os._exit(0)""")
         read = SQLiteSession.read
 
         def lock_then_read(session, query):
-            if query[0] == schema.LIST_TABLES:
+            if query[0] == migrations.LIST_TABLES:
                 patch.stop()
                 writer.execute("BEGIN EXCLUSIVE")
             return read(session, query)

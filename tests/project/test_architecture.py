@@ -120,6 +120,5 @@ class SourceRulesTest(unittest.TestCase):
         paths = [
             path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
         ]
-        self.assertEqual(
-            paths, [PROJECT_ROOT / f"leasekit/records/jobs/{name}.py" for name in ("schema", "sql")]
-        )
+        names = "jobs/schema", "jobs/sql", "migrations"
+        self.assertEqual(paths, [PROJECT_ROOT / f"leasekit/records/{name}.py" for name in names])

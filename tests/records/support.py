@@ -12,7 +12,7 @@ from typing import Any, Final
 from unittest import mock
 
 import leasekit
-from leasekit.records.jobs import schema
+from leasekit.records import migrations
 from tests.records import old_programs
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest
 
@@ -50,6 +50,13 @@ class SchemaTestCase(CommandTest):
         rows = self.query("SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")
         return [name for (name,) in rows]
 
+    def columns(self, table: str) -> list[str]:
+        return [name for (name,) in self.query(f"SELECT name FROM pragma_table_info('{table}')")]
+
+    def indexes(self) -> list[str]:
+        query = "SELECT name FROM sqlite_master WHERE type = 'index' AND tbl_name = 'leases_queue'"
+        return [name for (name,) in self.query(query)]
+
     def dump(self) -> dict[str, list[tuple[Any, ...]]]:
         """Return the rows of every table."""
         return {name: self.query(f"SELECT * FROM {name} ORDER BY 1") for name in self.tables()}
@@ -66,6 +73,11 @@ class SchemaTestCase(CommandTest):
                 connection.execute("PRAGMA journal_mode = WAL")
                 connection.executescript(path.read_text("utf-8"))
         return (dumps / "jobs.db.sql").read_text("utf-8")
+
+    def load_stopped_dump(self) -> None:
+        """Load the release's databases, after their leases have expired."""
+        self.load_dump()
+        self.pass_time()
 
     def pass_time(self, milliseconds: int = HOUR_MS) -> None:
         """Move every stored time into the past."""
@@ -101,17 +113,17 @@ class SchemaTestCase(CommandTest):
     @contextmanager
     def after_version_check(self, action: Callable[[], object]) -> Iterator[None]:
         """Run `action` on another connection, just after the block first reads the version."""
-        read_version = schema.read_version
+        read_version = migrations.read_version
         actions = [action]
 
-        def read_then_act(reader: schema.Reader) -> int:
+        def read_then_act(reader) -> int:
             version = read_version(reader)
             if actions:
                 with ThreadPoolExecutor(1) as pool:
                     pool.submit(actions.pop()).result()
             return version
 
-        with mock.patch.object(schema, "read_version", read_then_act):
+        with mock.patch.object(migrations, "read_version", read_then_act):
             yield
         self.assertEqual(actions, [], "the version was never read")
 
@@ -130,8 +142,7 @@ class DumpTestCase(SchemaTestCase):
             patch.start()
             self.addCleanup(patch.stop)
             old_programs.calls.clear()
-            self.load_dump()
-            self.pass_time()
+            self.load_stopped_dump()
             self.migrate()
             yield self.subTest(self.release)
 

@@ -3,52 +3,157 @@
 import json
 import sqlite3
 import sys
+from collections import Counter
+from contextlib import closing
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 from unittest import mock
 
 import leasekit
-from leasekit import SchemaTooNew
-from leasekit.backends.urls import locate
+from leasekit import LeasesError, SchemaTooNew, sql
+from leasekit.records import migrations
 from leasekit.records.events.sql import TABLES as HISTORY_TABLES
-from leasekit.records.jobs import schema
+from tests.project.documentation import requires_leasekit_sql
 from tests.records.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
+RELEASES: Final = "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.27.0"
+CONVERTED_COLUMNS: Final = {("leases_queue", "owner"), ("leases_effect", "call_id")}
+QUEUE_COMMANDS: Final = (
+    "add new",
+    "work --queue empty true",
+    "result done",
+    "status",
+    "cancel backoff",
+    "retry cancelled",
+    "forget done",
+    "run --once other true",
+)
 ADD_ON_REQUEST: Final = """
 import sys
 from leasekit import add
 print("ready", flush=True)
 sys.stdin.readline()
+add()
 add(sys.argv[1], payload=1)"""
 DIE_BEFORE_COMMIT: Final = """
 import os
-from leasekit.backends.sqlite.backend import SQLiteTransaction
-def change_then_die(transaction, statements, change=SQLiteTransaction.change_schema):
-    change(transaction, statements)
+from leasekit.records import migrations
+def create_then_die(*arguments, create=migrations._create_other_tables, **options):
+    create(*arguments, **options)
     os._exit(9)
-SQLiteTransaction.change_schema = change_then_die"""
+migrations._create_other_tables = create_then_die"""
 
 
 @slow
 class RowsTest(SchemaTestCase):
-    def test_every_row_survives(self) -> None:
-        for number, self.release in enumerate(("9fd2f36", "0.7.0", "0.12.0", "0.13.0")):
+    def each_release(self):
+        for number, self.release in enumerate(RELEASES):
             if number:
+                self.doCleanups()
                 self.setUp()
-            self.load_dump()
-            before = self.dump()
+            self.load_stopped_dump()
+            yield "leases_queue" if "leases_queue" in self.tables() else "leases_job"
+
+    def test_every_row_survives(self) -> None:
+        def read(table, columns):
+            return Counter(map(repr, self.query(f"SELECT {', '.join(columns)} FROM {table}")))
+
+        for old_queue in self.each_release():
+            before = {}
+            for table in {*self.tables(), old_queue} - {"leases_job", "leases_schema"} | {
+                old_queue
+            }:
+                new = "leases_queue" if table == old_queue else table
+                kept = [
+                    each for each in self.columns(table) if (new, each) not in CONVERTED_COLUMNS
+                ]
+                before[new] = kept, read(table, kept)
             self.migrate()
-            after = self.dump()
-            old_jobs = before.pop("leases_queue", None) or before["leases_job"]
-            self.assertEqual([job[: len(old_jobs[0])] for job in after["leases_queue"]], old_jobs)
-            for table in before.keys() - {"leases_job", "leases_schema"}:
-                self.assertEqual(after[table], before[table], self.release)
+            for table, (columns, rows) in before.items():
+                self.assertEqual(read(table, columns), rows, (self.release, table))
+
+    def test_migrated_queue_has_the_columns_of_a_new_one_and_the_users_index(self) -> None:
+        def list_columns():
+            return [sorted(self.columns(table)) for table in ("leases_queue", "leases_effect")]
+
+        self.migrate()
+        expected = list_columns()
+        self.doCleanups()
+        self.setUp()
+        for old_queue in self.each_release():
+            self.execute(f"CREATE INDEX own ON {old_queue} (reason) WHERE reason <> '{{x}}'")
+            self.migrate()
+            self.assertEqual(list_columns(), expected, self.release)
+            self.assertLessEqual({"own", "leases_queue_order"}, set(self.indexes()), self.release)
+
+    def test_attempts_get_their_states(self) -> None:
+        self.release = "0.27.0"
+        self.load_stopped_dump()
+        self.migrate()
+        rows = self.query("""
+            SELECT attempt_state, owner IS NULL FROM leases_queue
+            WHERE name IN ('backoff', 'dead', 'uncounted') ORDER BY name""")
+        self.assertEqual(rows, [("ended", True), ("counted", False), ("uncounted", True)])
+
+    def test_reasons_get_their_kinds(self) -> None:
+        held_up = "the lease database held it up, and its limit passed"
+        reasons = {
+            "its worker died": ("worker died", 0),
+            "its worker died, says the handler": ("other", 0),
+            held_up: ("held up", 0),
+            f"{held_up} again; check whether the job locks that database": ("held up", 0),
+            "blocked by a lock (wait 1): process 7 has it": ("blocked", 1),
+            "blocked by a lock (wait 23): process 7 has it": ("blocked", 23),
+            "blocked by a lock (wait 100): process 7 has it": ("blocked", 100),
+            "blocked by a lock of the door": ("other", 0),
+        }
+        self.release = "0.27.0"
+        self.load_stopped_dump()
+        rows = ", ".join(f"('{reason}', 'open', 0, '{reason}', 'new')" for reason in reasons)
+        self.execute(f"INSERT INTO leases_queue (name, state, due, reason, queue) VALUES {rows}")
+        with mock.patch.object(migrations, "PAGE_SIZE", 2):
+            self.migrate()
+        rows = self.query(
+            "SELECT reason, reason_kind, lock_waits FROM leases_queue WHERE queue = 'new'"
+        )
+        self.assertEqual({reason: tuple(rest) for reason, *rest in rows}, reasons)
+
+    def test_every_binding_moves_to_its_column(self) -> None:
+        self.release = "0.27.0"
+        self.load_stopped_dump()
+        before = self.query("SELECT call_id FROM leases_effect ORDER BY name, step")
+        with mock.patch.object(migrations, "PAGE_SIZE", 2):
+            self.migrate()
+        after = self.query("SELECT call_id, binding FROM leases_effect ORDER BY name, step")
+        self.assertEqual(
+            [(call_id, binding is not None) for call_id, binding in after],
+            [(each.partition(" ")[0], " " in each) for (each,) in before],
+        )
+
+    def test_null_that_an_operator_supplied_without_a_mark_can_be_corrected(self) -> None:
+        self.release = "0.14.0"
+        self.load_stopped_dump()
+        self.execute("UPDATE leases_effect SET result = NULL WHERE name = 'resolved'")
+        self.migrate()
+        leasekit.resolve("resolved", "mail", attempt=1, done="found", db=self.address)
+        (step,) = leasekit.status("resolved", db=self.address).jobs[0].details.steps
+        self.assertEqual(step.result, "found")
+
+    def test_version_that_is_not_recorded_follows_from_the_columns(self) -> None:
+        self.release = "0.27.0"
+        self.load_stopped_dump()
+        for expected in "from schema version 4", "already has":
+            self.execute("DELETE FROM leases_schema")
+            status, _, stderr = self.run_in_process("migrate")
+            self.assertEqual(status, 0, stderr)
+            self.assertIn(expected, stderr)
 
     def test_installation_id_of_a_concurrent_migration_is_kept(self) -> None:
-        self.load_dump()
+        self.load_stopped_dump()
         dumps = []
 
         def migrate() -> None:
@@ -61,28 +166,128 @@ class RowsTest(SchemaTestCase):
 
 
 @slow
+class RunningJobTest(SchemaTestCase):
+    release = "0.27.0"
+
+    def extend_lease(self, name: str) -> None:
+        deadline = datetime(2100, 1, 2, 3, 4, 5, tzinfo=UTC).timestamp() * 1000
+        self.execute(f"UPDATE lease SET deadline = {deadline:.0f} WHERE resource = '{name}'")
+
+    def test_unexpired_lease_of_a_job_prevents_the_migration(self) -> None:
+        for number, (self.release, name) in enumerate(
+            [("0.7.0", "dead"), ("0.27.0", "dead"), ("0.27.0", "uncounted")]
+        ):
+            if number:
+                self.doCleanups()
+                self.setUp()
+            self.load_stopped_dump()
+            self.extend_lease(name)
+            before = self.dump()
+            expected = f"job {name!r} has a lease, which expires at 2100-01-02 03:04:05 UTC"
+            self.assert_fails_in_one_line("migrate", expected=expected)
+            self.assertRaisesRegex(LeasesError, expected, self.migrate)
+            self.assertEqual(self.dump(), before)
+
+    def test_lease_is_checked_under_the_lock(self) -> None:
+        self.load_stopped_dump()
+        with self.after_version_check(lambda: self.extend_lease("dead")):
+            self.assertRaisesRegex(LeasesError, "job 'dead'", self.migrate)
+
+    def test_holds_and_completed_jobs_do_not_prevent_it(self) -> None:
+        self.load_stopped_dump()
+        self.extend_lease("done")
+        with (
+            leasekit.hold("other", db=self.address),
+            leasekit.hold("dead", db=self.address),
+            leasekit.hold("uncounted", db=self.address),
+        ):
+            self.migrate()
+        self.assertEqual(self.query("SELECT version FROM leases_schema"), [(5,)])
+
+    def test_reconcile_ends_a_lease_that_prevents_it(self) -> None:
+        self.load_stopped_dump()
+        self.extend_lease("dead")
+        self.assert_succeeds("reconcile")
+        self.assert_succeeds("migrate")
+
+
+@slow
+class FirstUseTest(SchemaTestCase):
+    """PostgreSQL has the opposite tests."""
+
+    release = "0.27.0"
+
+    def test_each_command_that_uses_the_queue_migrates_it(self) -> None:
+        for command in QUEUE_COMMANDS:
+            self.setUp()
+            self.load_stopped_dump()
+            self.assert_succeeds(*command.split())
+            self.assertEqual(self.query("SELECT version FROM leases_schema"), [(5,)], command)
+
+    def run_during_migration(self, *argv: str) -> tuple[int, str, str]:
+        self.load_stopped_dump()
+        with self.after_version_check(self.migrate):
+            return self.run_in_process(*argv)
+
+    def test_status_succeeds_during_the_migration(self) -> None:
+        status, stdout, _ = self.run_during_migration("status")
+        self.assertEqual(status, 0)
+        self.assertIn("z waiting", stdout)
+
+    def test_result_succeeds_during_the_migration(self) -> None:
+        self.assertEqual(self.run_during_migration("result", "done"), (0, "null\n", ""))
+
+    def test_run_once_sees_a_cancelled_job_during_the_migration(self) -> None:
+        self.assertEqual(self.run_during_migration("run", "--once", "cancelled", "true")[0], 75)
+
+    def test_handle_does_not_read_a_result_from_the_old_version(self) -> None:
+        self.load_stopped_dump()
+        with leasekit.connect(self.address) as db:
+            self.assertEqual(leasekit.result("echo", db=db), {"text": "é"})
+        self.assertEqual(self.query("SELECT version FROM leases_schema"), [(5,)])
+
+    def test_reader_who_cannot_write_is_told_the_command(self) -> None:
+        self.load_stopped_dump()
+        before = self.db.read_bytes()
+        with mock.patch("leasekit.backends.sqlite.backend._can_write", return_value=False):
+            for command in "status", "result done":
+                self.assert_fails_in_one_line(*command.split(), expected="`leases migrate`")
+        self.assertEqual(self.db.read_bytes(), before)
+
+    @requires_leasekit_sql
+    def test_add_in_a_transaction_is_told_the_command(self) -> None:
+        self.load_stopped_dump()
+        before = self.dump()
+        with closing(sqlite3.connect(self.db)) as connection:
+            for names in ["a"], ["a", "b"], ["done"]:
+                self.assertRaisesRegex(ValueError, "`leases migrate`", sql.add, connection, *names)
+            connection.commit()
+        self.assertEqual(self.dump(), before)
+
+
+@slow
 class AtomicityTest(SchemaTestCase):
     def test_failed_migration_leaves_the_old_queue_whole(self) -> None:
-        self.load_dump()
+        self.load_stopped_dump()
         self.execute("CREATE TABLE leases_queue_order (blocks_the_index integer)")
         before = self.dump()
-        self.assert_fails_in_one_line("add", "new", expected="leases_queue_order")
+        self.assert_fails_in_one_line("migrate", expected="leases_queue_order")
         self.assertEqual(self.dump(), before)
         self.execute("DROP TABLE leases_queue_order")
-        self.assert_succeeds("add", "new")
+        self.assert_succeeds("migrate")
 
-    @sqlite_only
     def test_killed_migration_leaves_the_old_queue_whole(self) -> None:
-        self.load_dump()
+        self.release = "0.27.0"
+        self.load_stopped_dump()
         before = self.dump()
-        argv = "add", "--db", str(self.db), "new"
+        argv = "migrate", "--db", self.address
         self.assertEqual(self.leases(*argv, program=patched_leases(DIE_BEFORE_COMMIT))[0], 9)
         self.assertEqual(self.dump(), before)
         self.assert_succeeds(*argv)
         self.assert_succeeds("check")
 
     def test_processes_that_start_at_once_all_succeed(self) -> None:
-        self.load_dump()
+        self.load_stopped_dump()
         old_names = self.query("SELECT name FROM leases_job")
         program = sys.executable, "-c", ADD_ON_REQUEST
         processes = [self.start(name, program=program) for name in "abc"]
@@ -103,27 +308,11 @@ class AtomicityTest(SchemaTestCase):
 
 
 class ReadOnlyTest(SchemaTestCase):
-    def assert_commands_keep_the_queue(self, table: str, result: object) -> None:
+    def assert_repairs_keep_the_version(self, table: str) -> None:
+        self.load_stopped_dump()
         tables, jobs = self.tables(), self.dump()[table]
-        report = json.loads(self.assert_succeeds("status", "--json", "--done"))
-        self.assertCountEqual([job["name"] for job in report["jobs"]], [job[1] for job in jobs])
-        self.assertIn("cancelled", self.assert_succeeds("status", "--queue", "default"))
-        self.assertNotIn("cancelled", self.assert_succeeds("status", "--queue", "other"))
-        self.assertEqual(json.loads(self.assert_succeeds("result", "done")), result)
-        self.assertEqual(self.run_in_process("result", "cancelled")[0], 123)
-        self.assertEqual(self.run_in_process("run", "--once", "cancelled", "true")[0], 75)
-        self.assertEqual(self.assert_succeeds("run", "--once", "done", "echo", "ran"), "")
-        self.assertEqual(self.assert_succeeds("run", "--once", "other", "echo", "ran"), "ran\n")
+        self.assertEqual(self.assert_succeeds("run", "other", "echo", "ran"), "ran\n")
         self.assert_succeeds("check")
-        self.assert_succeeds("reconcile")
-        # `run` records its history, which is independent of the queue's version.
-        self.assertEqual(set(self.tables()), {*tables, *HISTORY_TABLES})
-        self.assertEqual(self.dump()[table], jobs)
-
-    @slow
-    def test_commands_do_not_migrate_an_old_queue(self) -> None:
-        self.load_dump()
-        self.assert_commands_keep_the_queue("leases_job", None)
         # The checks must also find damage in the old table.
         self.execute("DELETE FROM lease WHERE resource = 'dead'")
         status, stdout, _ = self.run_in_process("check")
@@ -131,11 +320,30 @@ class ReadOnlyTest(SchemaTestCase):
         self.assertIn("'dead'", stdout)
         self.assert_succeeds("reconcile")
         self.assert_succeeds("check")
+        # `run` records its history, which is independent of the queue's version.
+        self.assertEqual(set(self.tables()), {*tables, *HISTORY_TABLES})
+        self.assertEqual(self.dump()[table], jobs)
+
+    @slow
+    def test_holds_and_repairs_do_not_migrate_the_first_version(self) -> None:
+        self.assert_repairs_keep_the_version("leases_job")
+
+    @slow
+    def test_holds_and_repairs_do_not_migrate_the_fourth_version(self) -> None:
+        self.release = "0.27.0"
+        self.assert_repairs_keep_the_version("leases_queue")
 
     @slow
     def test_commands_do_not_change_a_new_queue(self) -> None:
         self.write_new_queue()
-        self.assert_commands_keep_the_queue("leases_queue", {"out": "é"})
+        jobs = self.dump()["leases_queue"]
+        report = json.loads(self.assert_succeeds("status", "--json", "--done"))
+        self.assertCountEqual([job["name"] for job in report["jobs"]], [job[1] for job in jobs])
+        self.assertEqual(json.loads(self.assert_succeeds("result", "done")), {"out": "é"})
+        self.assertEqual(self.run_in_process("run", "--once", "cancelled", "true")[0], 75)
+        for command in "check", "reconcile", "migrate":
+            self.assert_succeeds(command)
+        self.assertEqual(self.dump()["leases_queue"], jobs)
 
     def assert_copies_are_equal(self, original: Path) -> None:
         before = self.dump()
@@ -146,7 +354,8 @@ class ReadOnlyTest(SchemaTestCase):
             with mock.patch.object(self, "db", path):
                 copy = self.dump()
             # `backup` takes leases, and records them in the history.
-            self.assertEqual({*copy, *HISTORY_TABLES}, {*before, *HISTORY_TABLES})
+            added = {*HISTORY_TABLES, "leases_salvaged"}  # that one for the completed hold
+            self.assertEqual({*copy, *added}, {*before, *added})
             for table in before.keys() - {"lease", "sink", "leases_event"}:
                 self.assertEqual(copy[table], before[table], path.name)
             events = before.get("leases_event", [])
@@ -155,10 +364,12 @@ class ReadOnlyTest(SchemaTestCase):
     @slow
     @sqlite_only
     def test_backup_and_salvage_keep_an_old_queue_unmigrated(self) -> None:
-        self.load_dump()
-        self.assert_copies_are_equal(self.db)
-        for copy in "salvage.db", "backup.db":
-            self.assert_succeeds("add", "--db", copy, "new")
+        for self.release in "9fd2f36", "0.27.0":
+            self.setUp()
+            self.load_stopped_dump()
+            self.assert_copies_are_equal(self.db)
+            for copy in "salvage.db", "backup.db":
+                self.assert_succeeds("add", "--db", copy, "new")
 
     @slow
     @sqlite_only
@@ -182,31 +393,6 @@ class ReadOnlyTest(SchemaTestCase):
         self.assert_succeeds("add", "--db", "new.db", "new")
         self.assertEqual(leasekit.result("done", db=self.folder / "new.db"), {"out": "é"})
 
-    def run_during_migration(self, *argv: str) -> tuple[int, str, str]:
-        self.load_dump()
-        with self.after_version_check(self.migrate):
-            return self.run_in_process(*argv)
-
-    @slow
-    def test_status_succeeds_during_the_migration(self) -> None:
-        status, stdout, _ = self.run_during_migration("status")
-        self.assertEqual(status, 0)
-        self.assertIn("z waiting", stdout)
-
-    def test_error_of_a_query_is_not_taken_for_a_migration(self) -> None:
-        self.write_new_queue()
-        read = mock.Mock(side_effect=[sqlite3.OperationalError("disk I/O error"), "other rows"])
-        with self.assertRaises(sqlite3.OperationalError):
-            schema.read_any_version(locate(self.address), read)
-
-    @slow
-    def test_result_succeeds_during_the_migration(self) -> None:
-        self.assertEqual(self.run_during_migration("result", "done"), (0, "null\n", ""))
-
-    @slow
-    def test_run_once_sees_a_cancelled_job_during_the_migration(self) -> None:
-        self.assertEqual(self.run_during_migration("run", "--once", "cancelled", "true")[0], 75)
-
 
 class NewerSchemaTest(SchemaTestCase):
     def raise_version(self) -> None:
@@ -224,6 +410,7 @@ class NewerSchemaTest(SchemaTestCase):
     @slow
     def test_commands_are_refused(self) -> None:
         self.assert_commands_are_refused(
+            "migrate",
             "add new",
             "work echo ran",
             "result done",
@@ -290,7 +477,7 @@ class UnknownStateTest(SchemaTestCase):
 
     @slow
     def test_migrated_queue_allows_it(self) -> None:
-        self.load_dump()
+        self.load_stopped_dump()
         self.migrate()
         self.assert_unknown_state_is_supported("backoff")
 

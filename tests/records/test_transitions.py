@@ -4,8 +4,7 @@ import unittest
 
 from leasekit.records.jobs import transitions
 from leasekit.records.jobs.endings import apply_rule
-from leasekit.records.jobs.outcomes import Verdict, VerdictKind
-from leasekit.records.jobs.reasons import NO_REASON
+from leasekit.records.jobs.outcomes import NO_REASON, Verdict, VerdictKind
 from leasekit.records.jobs.transitions import AttemptState, JobRecord
 from leasekit.records.leases.rules import CANCEL_OWNER, DEFAULT_RESULT
 from leases import Lease, LeaseRow, SinkRow

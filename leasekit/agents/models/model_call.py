@@ -194,7 +194,7 @@ class ModelCall(StepCall):
         if reply and has_known_format and replies.is_empty(reply):
             get_logger().warning(EMPTY_WARNING, self.name)
         self._recording.tool_names.update(tool_names)
-        if reply is None or (packed := reply.pack(keeps_status=self.selected.is_opaque)) is None:
+        if reply is None or (packed := reply.pack()) is None:
             self.warn_of_size()
             await protocol.note_failure(self, self._call, "its reply was too large to record")
             self._slot = None

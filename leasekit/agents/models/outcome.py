@@ -91,7 +91,7 @@ class Outcome:
             text = redact_known_secrets(body.decode(errors="replace"))
             redacted = ReplyBuffer(reply.content_type, reply.status)
             redacted.add(text.encode())
-            packed = redacted.finish().pack(keeps_status=True)
+            packed = redacted.finish().pack()
             if packed and len(body) < replies.MAX_PARSED_BYTES:
                 self.note_failure(kind, text, state=[packed])
                 return

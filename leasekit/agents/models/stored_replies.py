@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from leasekit.records.jobs import values
 
-MAX_STORED_LENGTH: Final = 8_000_000  # characters; 0.22.0 reads up to `values.MAX_SOURCE_BYTES`
+MAX_STORED_LENGTH: Final = 8_000_000  # characters; less than `values.MAX_SOURCE_BYTES`
 MAX_COMPRESSED_BYTES: Final = MAX_STORED_LENGTH * 3 // 4  # before Base64
 COMPRESSION_LEVEL: Final = 1  # a stream is so repetitive that higher ones gain little
 CHUNK_BYTES: Final = 1024 * 1024
@@ -49,10 +49,10 @@ class Reply(NamedTuple):
             previous = chunk
         return None
 
-    def pack(self, *, keeps_status: bool) -> str | None:
-        """Return the JSON to store, or None if it is too large. 0.22.0 cannot read a status."""
+    def pack(self) -> str | None:
+        """Return the JSON to store, or None if it is too large."""
         fields: list[object] = [self.content_type, base64.b64encode(self.compressed).decode()]
-        if keeps_status and self.status != USUAL_STATUS:
+        if self.status != USUAL_STATUS:
             fields.append(self.status)
         text = json.dumps(fields, separators=(",", ":"))
         return text if len(text) <= MAX_STORED_LENGTH else None

@@ -25,9 +25,10 @@ from leasekit.holds.calls import has_work_context
 from leasekit.holds.effects.step_call import StepCall
 from leasekit.holds.effects.steps import steps_of
 from leasekit.records.events.logger import warn_once
+from leasekit.records.migrations import convert_step
 from leasekit.records.steps import store, transitions
 from leasekit.records.steps.compare_and_swap import to_parameters
-from leasekit.records.steps.model import Caller
+from leasekit.records.steps.model import Caller, Effect
 from leasekit.records.steps.stored_format import (
     INHERITED_EPOCH,
     INHERITED_PREFIX,
@@ -168,7 +169,7 @@ class TurnSteps:
     def inherit(self, session: Session, caller: Caller, steps: Iterable[StoredStep]) -> None:
         """Add steps to the holder's own. This is safe to repeat."""
         for step, *columns in steps:
-            effect, name = store.parse_effect(columns), step
+            effect, name = _parse_step(columns), step
             if effect.state == "done" and effect.binding and not effect.binding.request:
                 name = f"{INHERITED_PREFIX}{effect.key[:SHORT_DIGEST_LENGTH]}: {step}"
                 self._copies[step][name] = effect.binding.marks
@@ -184,4 +185,8 @@ def _name_act(step: str, act: Act) -> str:
 
 def has_result(steps: Iterable[StoredStep]) -> bool:
     """Return whether a call of any step has returned."""
-    return any(store.parse_effect(columns).state == "done" for _, *columns in steps)
+    return any(_parse_step(columns).state == "done" for _, *columns in steps)
+
+
+def _parse_step(columns: Sequence[Any]) -> Effect:
+    return store.parse_effect(convert_step(columns))

@@ -448,6 +448,11 @@ class ConnectionManager:
         bound_queries = [self.bind(query, values) for query, values in queries]
         return list(_result_sets(self._send_batch(bound_queries, reply_bytes)))
 
+    @_busy
+    def execute_batch(self, statements: Sequence[str]) -> None:
+        """Run bound statements together, without committing."""
+        self._send_batch(statements)
+
     def clear_lock_deadline(self) -> None:
         """Stop limiting the total time for which the current transaction waits for locks."""
         self._lock_deadline = math.inf

@@ -21,6 +21,9 @@ _NAMES: Final = """(
     ) AS list (name, value, number) LIMIT %(count)s
 ) AS added"""
 _TABLES: Final = "SELECT tablename AS name FROM pg_tables WHERE schemaname = current_schema()"
+_QUEUE_COLUMNS: Final = """
+SELECT attname AS name FROM pg_attribute WHERE attrelid = 'leases_queue'::regclass
+"""
 
 DIALECT: Final = Dialect(
     parameter_format="%({})s",
@@ -31,6 +34,7 @@ DIALECT: Final = Dialect(
     clock=CLOCK,
     ascii_length="octet_length",  # which does not read the value
     tables=f'({_TABLES}) AS "all"',
+    queue_columns=f'({_QUEUE_COLUMNS}) AS "all"',
     can_write=" AND ".join(
         f"has_table_privilege(name::text, '{action}')" for action in ("SELECT", "INSERT", "DELETE")
     ),

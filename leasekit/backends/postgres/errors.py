@@ -34,7 +34,7 @@ HINTS: Final = {  # each is appended to a message that contains its key
     "permission denied for schema": "ask its owner to GRANT USAGE, CREATE ON SCHEMA",
     "permission denied for table": "ask its owner to GRANT SELECT, INSERT, UPDATE, DELETE",
     "permission denied for function": "ask its owner to GRANT EXECUTE ON FUNCTION",
-    "must be owner of": "run `leases add` or `leases work` once as the owner, to migrate the queue",
+    "must be owner of": "run `leases migrate` as the owner",
     "index row": "the name is too long",
     "unsupported startup parameter": "pgbouncer needs ignore_startup_parameters = options",
     "query_wait_timeout": f"pgbouncer had no free connection: {POOL_HINT}",

@@ -59,6 +59,7 @@ DIALECT: Final = Dialect(
     text="TEXT",
     ascii_length="length",
     tables="sqlite_master",
+    queue_columns="pragma_table_info('leases_queue')",
     can_write="TRUE",
     can_create="TRUE",
     # A write transaction locks the whole database.
@@ -357,6 +358,9 @@ class SQLiteTransaction:
         """Run DDL."""
         for statement in statements:
             self._connection.execute(render_sql(statement))
+
+    def flush(self) -> None:
+        """Do nothing, because no statement is deferred."""
 
     def execute(self, statement: str, parameters: Parameters) -> None:
         """Run a statement that may change any number of rows."""

@@ -49,7 +49,7 @@ def add(argv: Sequence[str]) -> int:
         names = options.names or read_names(options)
         if not names:  # an empty list is ordinary here, although `add` refuses it with a payload
             values.encode("payload", payload)
-            payload = None
+            return api.add_many({}, queue=options.queue, db=options.db)  # which does not migrate
         added = api.add(
             *names,
             payload=payload,

@@ -20,11 +20,11 @@ from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.recovery.integrity import NoLeaseTables, check_file, lost_attempts
+from leasekit.cli.recovery.integrity import NoLeaseTables, check_file, lost_attempts, select_jobs
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
 from leasekit.records.events.recorder import record_separately
-from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs import sql
 from leasekit.records.leases.statements import RAISE_FLOOR
 from leases import Leases, Sink
 
@@ -150,10 +150,9 @@ def _warn_of_lost_intents(backend: Backend, *, quiet: bool) -> None:
     """List the unfinished work. An empty effect table proves nothing, but satisfies --quiet."""
 
     def select(template: str) -> list[Row]:
-        return retry_briefly(lambda: schema.select_jobs(backend, template, {}))
+        return retry_briefly(partial(select_jobs, backend, template))
 
-    version = retry_briefly(lambda: schema.read_version(backend))
-    has_effects = version > schema.VERSION_WITHOUT_EFFECTS and select(sql.HAS_EFFECTS)
+    has_effects = select(sql.HAS_EFFECT_TABLE) and select(sql.HAS_EFFECTS)
     if quiet and not has_effects:
         return
     rows = select(sql.LIST_UNFINISHED_JOBS)

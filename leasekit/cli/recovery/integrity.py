@@ -6,10 +6,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend
+from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend, Row
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite.backend import connect_reader, idle_version, render_sql
-from leasekit.records.jobs import schema, sql
+from leasekit.records import migrations
+from leasekit.records.jobs import sql
 from leasekit.records.leases.statements import FLOOR_RESOURCE
 from leases import LARGEST, MIN_MARGIN, LeasesError
 
@@ -123,11 +124,12 @@ def check_database(backend: Backend) -> CheckReport:
     """
     if not backend.is_server:
         return check_file(backend.address)
-    return retry_briefly(lambda: schema.read_any_version(backend, partial(_check_server, backend)))
+    return retry_briefly(partial(_check_server, backend))
 
 
-def _check_server(backend: Backend, version: int) -> CheckReport:
-    tables = {name for (name,) in backend.read((schema.LIST_TABLES, {})).results[0]}
+def _check_server(backend: Backend) -> CheckReport:
+    version = migrations.read_version(backend)
+    tables = {name for (name,) in backend.read((migrations.LIST_TABLES, {})).results[0]}
 
     def scan(queries: list[str]) -> list[_Rows]:
         _, results = backend.scan(*((query, {}) for query in queries))
@@ -153,9 +155,16 @@ def check_file(path: str) -> CheckReport:
     return _check_snapshot(path, "mode=ro")
 
 
+def select_jobs(backend: Backend, template: str) -> list[Row]:
+    """Run a query on a queue of any version, without migrating it."""
+    if (version := migrations.read_version(backend)) == migrations.NO_QUEUE:
+        return []
+    return backend.read((migrations.for_version(template, version), {})).results[0]
+
+
 def lost_attempts(backend: Backend) -> list[tuple[str, int]]:
     """Return the name and epoch of each job whose latest attempt the lease table has lost."""
-    rows = schema.select_jobs(backend, sql.LIST_LOST_ATTEMPTS, {})
+    rows = select_jobs(backend, sql.LIST_LOST_ATTEMPTS)
     return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
 
 
@@ -177,15 +186,15 @@ def _check_snapshot(path: str, uri_parameters: str) -> CheckReport:
         connection.text_factory = lambda data: data.decode(errors="backslashreplace")
         try:
             connection.execute("BEGIN")
-            listed = connection.execute(render_sql(schema.LIST_TABLES))
+            listed = connection.execute(render_sql(migrations.LIST_TABLES))
             tables = {name for (name,) in listed}
             errors, notes = _check_integrity(connection, tables)
             if errors:
                 return _corrupt(errors)  # further queries could return anything
             if not tables:
                 raise NoLeaseTables(f"{path!r} contains no lease tables")
-            version = schema.version_of(
-                tables, lambda: connection.execute(schema.GET_VERSION).fetchone()[0]
+            version = migrations.version_of(
+                tables, lambda template: connection.execute(render_sql(template)).fetchall()
             )
             if errors := _check_constraints(connection, tables, version):
                 return _corrupt(errors)
@@ -226,7 +235,7 @@ def _check_integrity(
 
 
 def _check_constraints(connection: sqlite3.Connection, tables: set[str], version: int) -> list[str]:
-    queue_table = OLD_QUEUE_TABLE if version == schema.OLD_VERSION else QUEUE_TABLE
+    queue_table = migrations.for_version(QUEUE_TABLE, version)
     return [
         f"CHECK constraint failed in {table}"
         for table, constraint in {**_CONSTRAINTS, queue_table: sql.ROW_IS_VALID}.items()
@@ -241,7 +250,7 @@ def _check_consistency(
     """Apply the consistency rules; `read` must run all its queries on one snapshot."""
     rules = [rule for rule in _RULES if rule.tables <= tables]
     queries = [
-        f"WITH found AS ({schema.for_version(rule.query, version)}) "
+        f"WITH found AS ({migrations.for_version(rule.query, version)}) "
         f"SELECT *, (SELECT count(*) FROM found) FROM found ORDER BY 1 LIMIT {MAX_EXAMPLES}"
         for rule in rules
     ]

@@ -13,7 +13,6 @@ from leasekit.records.events.sql import EVENT_TABLE
 from leasekit.records.jobs.schema import (
     EFFECT_TABLE,
     GENERATION_TABLE,
-    OLD_VERSION,
     VERSION,
     VERSION_TABLE,
 )
@@ -34,7 +33,7 @@ NAMED_TABLES: Final = EVENT_TABLE, GENERATION_TABLE, "leases_fence", "leases_sal
 ERASED_RESULT: Final = "the result was erased by damage to the database"
 INVALID_TEXT: Final = object()
 HAS_KNOWN_VERSION: Final = f"""
-SELECT count(*) = 0 OR count(*) = 1 AND max(version) > {OLD_VERSION} AND max(version) <= {VERSION}
+SELECT count(*) = 0 OR count(*) = 1 AND max(version) BETWEEN 2 AND {VERSION}
 FROM {VERSION_TABLE}
 """
 

@@ -10,7 +10,7 @@ from leasekit.holds.calls import ActiveCall
 from leasekit.holds.effects import protocol
 from leasekit.holds.effects.required_acts import RequiredActs
 from leasekit.holds.gate import WriteGate
-from leasekit.records.jobs import schema
+from leasekit.records import migrations
 from leasekit.records.jobs.operations import OperationScope
 from leasekit.records.steps import store
 from leasekit.records.steps.stored_acts import read_acts
@@ -70,7 +70,7 @@ class Steps:
         with self._lock:
             if self.is_loaded and not again:  # by a parallel call
                 return
-            schema.migrate_once(session)  # the earlier attempts of a hold can have had no step
+            migrations.prepare_queue(session)  # the earlier attempts of a hold can have had no step
             self.adopt(store.read_bound_steps(session, name), name, session)
 
     def adopt(self, stored: dict[str, BoundStep], name: str, session: Session | None) -> None:

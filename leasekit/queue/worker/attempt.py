@@ -35,8 +35,7 @@ from leasekit.records.jobs.claims import Claim
 from leasekit.records.jobs.endings import OWN_LOCK_NOTE, RULES, Ending
 from leasekit.records.jobs.lock_waits import Blockage, is_locked_file
 from leasekit.records.jobs.names import quoted
-from leasekit.records.jobs.outcomes import Verdict, VerdictKind
-from leasekit.records.jobs.reasons import HELD_UP_TEXT
+from leasekit.records.jobs.outcomes import HELD_UP_TEXT, Verdict, VerdictKind
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.leases.rules import loss_error

@@ -10,7 +10,7 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.urls import locate
 from leasekit.holds.lease_client import busy_timeout_seconds
 from leasekit.records.jobs.names import check_queue_name
-from leasekit.records.jobs.schema import check_single_queue
+from leasekit.records.jobs.queues import check_single_queue
 from leasekit.util.durations import check_times
 from leases import to_seconds
 lazy from leasekit.queue.worker.output_pattern import OutputPattern

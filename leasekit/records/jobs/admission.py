@@ -14,7 +14,7 @@ A job that has to wait counts as running for those behind it, or they could keep
 
 from typing import Final, NamedTuple
 
-from leasekit.records.jobs.reasons import ReasonKind
+from leasekit.records.jobs.outcomes import ReasonKind
 from leasekit.records.jobs.transitions import JobRecord
 from leases import LARGEST
 

@@ -8,7 +8,7 @@ from leasekit.backends.shared_session import SharedSession
 from leasekit.records.events.model import BLOCKED_DETAIL
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.lock_waits import Blockage
-from leasekit.records.jobs.reasons import ReasonKind
+from leasekit.records.jobs.outcomes import NO_REASON, Reason, ReasonKind
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.util.text import storable_text
 
@@ -41,11 +41,18 @@ class ReasonWriter:
             self._session.submit(partial(self._store, blockage))
 
     def _store(self, blockage: Blockage | None, session: Session) -> None:
-        number = self._claimed.reason.lock_waits
-        reason = None if number else self._claimed.reason.text  # the attempt still knows the number
+        job = self._claimed
+        number = job.reason.lock_waits
+        reason = NO_REASON if number else job.reason  # the attempt still knows the number
         if blockage:
-            reason = describe_wait(number + 1, storable_text(blockage.detail))
-        attempt: Parameters = {"name": self._claimed.name, "epoch": self._claimed.epoch}
+            text = describe_wait(number + 1, storable_text(blockage.detail))
+            reason = Reason(text, ReasonKind.BLOCKED, number + 1)
         with session.transaction() as transaction:
-            reason = reason and transaction.make_storable(reason)
-            transaction.execute(sql.SET_REASON, {**attempt, "reason": reason})
+            parameters: Parameters = {
+                "name": job.name,
+                "epoch": job.epoch,
+                "reason": reason.text and transaction.make_storable(reason.text),
+                "reason_kind": reason.kind.value,
+                "lock_waits": reason.lock_waits,
+            }
+            transaction.execute(sql.SET_REASON, parameters)

@@ -16,8 +16,15 @@ from leasekit.records.events.model import (
 )
 from leasekit.records.jobs import blocked, transitions
 from leasekit.records.jobs.events import FINAL_KINDS, describe_revival, final_event
-from leasekit.records.jobs.outcomes import Verdict, VerdictKind
-from leasekit.records.jobs.reasons import HELD_UP_TEXT, NO_REASON, Reason, ReasonKind, decode_reason
+from leasekit.records.jobs.outcomes import (
+    HELD_UP_TEXT,
+    NO_REASON,
+    NO_RESULT,
+    Reason,
+    ReasonKind,
+    Verdict,
+    VerdictKind,
+)
 from leasekit.records.jobs.transitions import JobRecord, OpenIntent
 from leasekit.records.leases.rules import CANCEL_OWNER, is_same_grant
 from leasekit.util.text import storable_text
@@ -157,6 +164,7 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
     """Return the verdict whose rule applies. It differs if the database contradicts the worker."""
     verdict = ending.verdict
     kind, reason, delay_ms = verdict.kind, verdict.reason, verdict.delay_ms
+    reason_kind, lock_waits = ReasonKind.OTHER, 0
     is_recorded = standing is Standing.RECORDED
     match kind:
         case VerdictKind.SUCCEEDED if is_recorded and not job.is_done():
@@ -173,18 +181,21 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
             kind = VerdictKind.FAILED
         case VerdictKind.LACKS_RESULT if evidence.missing_result not in reason + ending.note:
             reason += f": {evidence.missing_result}"  # an exit status does not name the step
-        # A job that itself locks the database would otherwise never run out of attempts.
-        case VerdictKind.TIMED_OUT_IN_OUTAGE if ending.claimed.reason.kind is ReasonKind.HELD_UP:
-            kind, reason = VerdictKind.TIMED_OUT, HELD_UP_AGAIN_REASON
+        case VerdictKind.TIMED_OUT_IN_OUTAGE:
+            reason_kind = ReasonKind.HELD_UP
+            # A job that itself locks the database would otherwise never run out of attempts.
+            if ending.claimed.reason.kind is ReasonKind.HELD_UP:
+                kind, reason = VerdictKind.TIMED_OUT, HELD_UP_AGAIN_REASON
         case _ if kind in LOCK_WAITS:
-            number = ending.claimed.reason.lock_waits + 1
-            reason, delay_ms = blocked.describe_wait(number, reason), blocked.delay_ms(number)
-            is_endless = kind is VerdictKind.LOCKED and number > blocked.MAX_WAITS
+            reason_kind, lock_waits = ReasonKind.BLOCKED, ending.claimed.reason.lock_waits + 1
+            reason = blocked.describe_wait(lock_waits, reason)
+            delay_ms = blocked.delay_ms(lock_waits)
+            is_endless = kind is VerdictKind.LOCKED and lock_waits > blocked.MAX_WAITS
             if is_endless or job.open_intent >= OpenIntent.REPORTED:
                 kind = VerdictKind.FAILED
     if RULES[kind].is_counted:
         reason += ending.note
-    return Verdict(kind, storable_text(reason), delay_ms=delay_ms)
+    return Verdict(kind, storable_text(reason), NO_RESULT, delay_ms, reason_kind, lock_waits)
 
 
 def apply_rule(
@@ -202,7 +213,7 @@ def apply_rule(
     job = transitions.release(job, lease)
     can_try_again = job.attempts < max_attempts and job.open_intent < OpenIntent.REPORTED
     if rule.state == "given up" or (rule.is_counted and not can_try_again):
-        return transitions.give_up(job, now, decode_reason(verdict.reason))
+        return transitions.give_up(job, now, verdict.to_reason())
     backoff_ms = transitions.backoff_ms(job.attempts) if rule.is_counted else 0
     delay_ms = max(backoff_ms, rule.delay_ms, verdict.delay_ms)
     due = now + delay_ms if delay_ms else 0
@@ -215,7 +226,7 @@ def _reason_after(job: JobRecord, verdict: Verdict) -> Reason:
     has_waited = job.reason.kind in (ReasonKind.HELD_UP, ReasonKind.BLOCKED)  # which is counted
     is_off_path = verdict.kind is VerdictKind.STOPPED_OFF_PATH and not has_waited
     if RULES[verdict.kind].event != "requeued" or is_wait or is_off_path:
-        return decode_reason(verdict.reason)
+        return verdict.to_reason()
     return NO_REASON if has_waited and verdict.kind is VerdictKind.POSTPONED else job.reason
 
 

@@ -8,7 +8,8 @@ import hashlib
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import Session, with_list
+from leasekit.backends.base import Backend, Session, with_list
+from leasekit.records import migrations
 from leasekit.records.jobs import schema, sql
 
 ID_LENGTH: Final = 32  # hexadecimal digits
@@ -39,15 +40,15 @@ class NameState(NamedTuple):
 
 
 def read_scope(session: Session, name: str, *, replicated: bool = False) -> OperationScope:
-    """Return the current scope of a name. Create or migrate the queue's tables if necessary.
+    """Return the current scope of a name. Create the queue's tables if necessary.
 
     Pass `replicated` if no commit comes between the creation of the queue and the use of an ID.
     """
-    schema.migrate_once(session)
+    migrations.prepare_queue(session)
     query = sql.GET_SCOPE_IF_SUPPORTED, {"name": name}
     read = session.read_replicated if replicated else session.read
     if not (rows := read(query).results[0]):
-        schema.read_version(session)
+        migrations.refuse_old_version(migrations.read_version(session))
         with session.transaction() as transaction:  # `leases salvage` can lose the row
             transaction.execute(schema.CREATE_INSTALLATION_ID, {"id": schema.random_id()})
         rows = session.read(query).results[0]
@@ -55,15 +56,15 @@ def read_scope(session: Session, name: str, *, replicated: bool = False) -> Oper
     return OperationScope(installation, name, generation)
 
 
-def read_installation(reader: schema.Reader) -> str | None:
+def read_installation(reader: Backend) -> str | None:
     """Return the installation ID, or None if the database has none yet."""
-    if schema.read_version(reader) <= schema.VERSION_WITHOUT_OPERATIONS:
+    if not migrations.has_queue(reader):
         return None
     rows = reader.read((sql.GET_INSTALLATION_ID, {})).results[0]
     return str(rows[0][0]) if rows else None
 
 
-def read_name_states(reader: schema.Reader, names: Collection[str]) -> dict[str, NameState]:
+def read_name_states(reader: Backend | Session, names: Collection[str]) -> dict[str, NameState]:
     """Return the state of each of the names that has a lease."""
     rows = reader.read(with_list(sql.LIST_GENERATIONS, names)).results[0]
     return {name: NameState(generation, bool(is_done)) for name, generation, is_done in rows}

@@ -1,6 +1,6 @@
 """The values that describe how an attempt ended. `endings` applies them to a job."""
 
-from enum import Enum, auto
+from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
 
@@ -12,6 +12,28 @@ class JobResult(NamedTuple):
 
 
 NO_RESULT: Final = JobResult(None)
+
+
+class ReasonKind(StrEnum):
+    """What the reason of a job means for its next attempt."""
+
+    OTHER = "other"
+    WORKER_DIED = "worker died"
+    HELD_UP = "held up"  # `limit` passed while the attempt waited for the lease database
+    BLOCKED = "blocked"  # the attempt did not get a lock in the application's database
+
+
+class Reason(NamedTuple):
+    """Why a job's latest attempt failed or waited. No decision depends on the text."""
+
+    text: str | None
+    kind: ReasonKind = ReasonKind.OTHER
+    lock_waits: int = 0  # how many attempts in a row were blocked; `attempts` leaves them out
+
+
+NO_REASON: Final = Reason(None)
+WORKER_DIED: Final = Reason("its worker died", ReasonKind.WORKER_DIED)
+HELD_UP_TEXT: Final = "the lease database held it up, and its limit passed"
 
 
 class VerdictKind(Enum):
@@ -50,3 +72,10 @@ class Verdict(NamedTuple):
     reason: str = ""  # for a success, the detail of its event
     result: JobResult = NO_RESULT
     delay_ms: int = 0  # the least time until the next attempt
+    # `endings.weigh` sets these two.
+    reason_kind: ReasonKind = ReasonKind.OTHER
+    lock_waits: int = 0
+
+    def to_reason(self) -> Reason:
+        """Return what the job stores."""
+        return Reason(self.reason, self.reason_kind, self.lock_waits)

@@ -9,13 +9,14 @@ from leasekit.backends.base import Query, Row, Session, Transaction, Values
 from leasekit.records.events.model import ENDING_KINDS, NewEvent
 from leasekit.records.events.recorder import Recorder
 from leasekit.records.jobs import schema, sql
-from leasekit.records.jobs.outcomes import NO_RESULT, JobResult
-from leasekit.records.jobs.reasons import decode_reason
+from leasekit.records.jobs.outcomes import NO_RESULT, JobResult, Reason, ReasonKind
 from leasekit.records.jobs.transitions import AttemptState, JobRecord
 from leasekit.records.leases import statements
 from leases import LeaseRow, SinkRow
 
-_ATTEMPT_STATES: Final = {None: AttemptState.ENDED, schema.UNCOUNTED_OWNER: AttemptState.UNCOUNTED}
+# These are faster than a call of the class. They also map the NULL of a name that is not a job.
+_ATTEMPT_STATES: Final = {None: AttemptState.ENDED} | {each: each for each in AttemptState}
+_REASON_KINDS: Final = {None: ReasonKind.OTHER} | {each: each for each in ReasonKind}
 _JOB_QUERIES: Final = [f"{{frequent}} {each}" for each in (sql.LOCK_JOB, sql.GET_LEASE_AND_SINK)]
 
 
@@ -45,7 +46,8 @@ def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
 
 def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
     """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
-    name, state, due, attempts, epoch, owner, place, reason, ready_at, *rest = row
+    name, state, due, attempts, epoch, attempt_state, owner, place, *rest = row
+    reason, reason_kind, lock_waits, ready_at, *rest = rest
     lease, sink, (open_intent, *rest) = parse_lease_and_sink(name, rest)
     job = JobRecord(
         name,
@@ -53,10 +55,10 @@ def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
         due,
         attempts,
         epoch,
-        _ATTEMPT_STATES.get(owner, AttemptState.COUNTED),
-        owner or None,
+        _ATTEMPT_STATES[attempt_state],
+        owner,
         place,
-        decode_reason(reason),
+        Reason(reason, _REASON_KINDS[reason_kind], lock_waits),
         lease,
         sink,
         ready_at,
@@ -70,11 +72,6 @@ def parse_lease_and_sink(name: str, row: Iterable[Any]) -> tuple[LeaseRow, SinkR
     owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value, *rest = row
     lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
     return lease, SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value), rest
-
-
-def stored_owner(job: JobRecord) -> str | None:
-    """Return the column `owner`, which encodes the state of the latest attempt."""
-    return schema.UNCOUNTED_OWNER if job.attempt is AttemptState.UNCOUNTED else job.worker
 
 
 class Changes:
@@ -99,8 +96,9 @@ class Changes:
         """
         if new == old:
             return
-        reason = new.reason.text and self._transaction.make_storable(new.reason.text)
-        attempt = new.attempts, new.epoch, stored_owner(new), new.staging_dir, reason
+        text, kind, lock_waits = new.reason
+        reason = text and self._transaction.make_storable(text), str(kind), lock_waits
+        attempt = new.attempts, new.epoch, str(new.attempt), new.worker, new.staging_dir, *reason
         expected = old.name, old.state, old.epoch, old.attempts
         indexed = new.state, new.due, new.ready_at
         if indexed == (old.state, old.due, old.ready_at):

@@ -3,9 +3,6 @@
 A job's lease records which worker runs it, and the lease's result records its completion. The
 `leases_queue` table, which `leasekit.records.jobs.schema` defines, stores the rest. The statements
 that change a lease or a sink row are in `leasekit.records.leases.statements`.
-
-The queries of read-only commands say `FROM leases_queue AS job`, which `schema.for_version`
-rewrites for a database that has not been migrated.
 """
 
 from typing import Final
@@ -21,8 +18,7 @@ from leasekit.records.events.model import (
     STOPPED_DETAIL,
 )
 from leasekit.records.events.sql import INSERT_EVENT, has_name
-from leasekit.records.jobs.reasons import WORKER_DIED
-from leasekit.records.jobs.schema import EFFECT_TABLE, UNCOUNTED_OWNER, VERSION
+from leasekit.records.jobs.schema import EFFECT_TABLE, VERSION
 from leasekit.records.jobs.transitions import OpenIntent
 from leasekit.records.leases import statements
 from leasekit.records.leases.grants import FROM_NAME, GET_LEASE
@@ -34,9 +30,9 @@ from leasekit.records.leases.statements import (
 )
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
-# False once a later release has migrated the queue.
+# False if the queue has another version, as after a later release has migrated it.
 _IS_SUPPORTED_IN_SCHEMA: Final = (
-    f"NOT EXISTS (SELECT 1 FROM {{schema}}leases_schema WHERE version > {VERSION})"
+    f"NOT EXISTS (SELECT 1 FROM {{schema}}leases_schema WHERE version <> {VERSION})"
 )
 _IS_SUPPORTED: Final = _IS_SUPPORTED_IN_SCHEMA.format(schema="")
 
@@ -59,7 +55,10 @@ LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {_INTENTS_OF} {{name}} ORDE
 
 # ---- Reading one job
 
-_JOB_COLUMNS: Final = "name, state, due, attempts, epoch, owner, place, reason, ready_at"
+_JOB_COLUMNS: Final = """
+name, state, due, attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
+ready_at
+"""
 _LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 """
@@ -69,6 +68,7 @@ GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
 """
 IS_LATEST_ATTEMPT: Final = "SELECT 1 FROM leases_queue WHERE name = {name} AND epoch = {epoch}"
+HAS_JOB_IN_QUEUE: Final = "SELECT 1 FROM leases_queue WHERE queue = {queue} LIMIT 1"
 GET_INPUT: Final = "SELECT queue, payload FROM leases_queue WHERE name = {name}"
 GET_RESULT: Final = """
 SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error,
@@ -77,8 +77,8 @@ FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
 GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {_IS_SUPPORTED}"
 SET_REASON: Final = """
-UPDATE leases_queue SET reason = {reason}
-WHERE name = {name} AND epoch = {epoch} AND owner IS NOT NULL AND state || '' = 'open'
+UPDATE leases_queue SET reason = {reason}, reason_kind = {reason_kind}, lock_waits = {lock_waits}
+WHERE name = {name} AND epoch = {epoch} AND attempt_state <> 'ended' AND state || '' = 'open'
 """
 
 # ---- Updating a batch of jobs
@@ -90,15 +90,17 @@ WHERE name = {name} AND epoch = {epoch} AND owner IS NOT NULL AND state || '' = 
 # search all open jobs for the name.
 
 _SET_ONE_ATTEMPT: Final = f"""
-attempts = ?, epoch = ?, owner = ?, place = ?, reason = ?
+attempts = ?, epoch = ?, attempt_state = ?, owner = ?, place = ?,
+reason = ?, reason_kind = ?, lock_waits = ?
 WHERE name = ? AND state || '' = ? AND epoch = ? AND attempts = ? AND {_IS_SUPPORTED}
 """
 _SET_ATTEMPTS: Final = """
-attempts = new.attempts, epoch = new.epoch, owner = new.owner, place = new.place,
-reason = new.reason
+attempts = new.attempts, epoch = new.epoch, attempt_state = new.attempt_state, owner = new.owner,
+place = new.place, reason = new.reason, reason_kind = new.reason_kind, lock_waits = new.lock_waits
 """
 _ATTEMPT_COLUMNS: Final = """
-attempts, epoch, owner, place, reason, name, old_state, old_epoch, old_attempts
+attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
+name, old_state, old_epoch, old_attempts
 """
 _WHERE_JOBS_MATCH: Final = f"""
 WHERE (job.name, job.state || '', job.epoch, job.attempts)
@@ -162,7 +164,7 @@ _IS_FREE: Final = """coalesce((
     FROM lease WHERE resource = name
 ), TRUE)"""
 # For a free job: its latest attempt is counted but has no outcome, or a claim has found it so.
-_HAS_CRASHED: Final = f"(owner <> '{UNCOUNTED_OWNER}' OR reason = '{WORKER_DIED.text}')"
+_HAS_CRASHED: Final = "(attempt_state = 'counted' OR reason_kind = 'worker died')"
 # The parameters are those of an `Admission`. A job without attempts left is claimed to give it up.
 _IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR attempts < CASE
     WHEN {_HAS_CRASHED} THEN {{crashed_attempts_below}} ELSE {{attempts_below}}
@@ -225,7 +227,7 @@ ADD_NUMBERED: Final = f"""
 INSERT INTO {{schema}}leases_queue (number, {_NEW_COLUMNS}) OVERRIDING SYSTEM VALUE
 SELECT CAST({{each_number}} AS bigint), {_NEW_ROWS.replace("{now}", "CAST({added_at} AS bigint)")}
 """
-# The queue is NULL for a name that is not a job, and for all names after a later migration.
+# The queue is NULL for a name that is not a job, and for all names in another version.
 LIST_DIFFERING_JOBS: Final = f"""
 SELECT min(new.name), queue, payload, new_payload
 FROM (SELECT {{each_name}} AS name, {_NEW_PAYLOAD} AS new_payload {{from_names}}) AS new
@@ -275,7 +277,8 @@ FORGET: Final = (
     # A resolved step keeps its attempt number, or the same `resolve` would apply to the next job.
     f"DELETE FROM leases_effect WHERE name {_IS_FORGOTTEN} AND was_resolved = 0",
     f"""
-UPDATE leases_effect SET state = 'forgotten', call_id = '', result_error = NULL, result = NULL
+UPDATE leases_effect
+SET state = 'forgotten', call_id = '', result_error = NULL, result = NULL, binding = NULL
 WHERE name {_IS_FORGOTTEN}
 """,
 )
@@ -323,7 +326,7 @@ LOCK_LEASE: Final = GET_LEASE + " {for_update}"
 LOCK_NAME: Final = LOCK_JOB, "SELECT 1 FROM sink WHERE resource = {name} {for_update}", LOCK_LEASE
 _EFFECT_COLUMNS: Final = """
 operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
-effect.epoch, call_id, effect.result_error, effect.result
+effect.epoch, call_id, effect.result_error, effect.result, binding
 """
 _STEP_COLUMNS: Final = _EFFECT_COLUMNS.replace("effect.", "")
 _EXCLUDED_STEP: Final = " ".join(f"excluded.{column}" for column in _STEP_COLUMNS.split())
@@ -331,8 +334,8 @@ _EXCLUDED_STEP: Final = " ".join(f"excluded.{column}" for column in _STEP_COLUMN
 # would read every step.
 GET_STEP: Final = f"""
 {{frequent}}
-SELECT job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
-    {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
+SELECT job.state, due, attempts, job.epoch, attempt_state, job.owner, place,
+    reason, reason_kind, lock_waits, ready_at, {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}} AND NOT {_HAS_NO_CALL}),
     {_EFFECT_COLUMNS}
 {FROM_NAME} LEFT JOIN leases_queue AS job ON job.name = {{name}}
@@ -340,18 +343,17 @@ LEFT JOIN leases_effect AS effect ON effect.name = {{name}} AND effect.step = {{
 """
 _NEW_STEP: Final = """
 {key}, {state}, {attempt}, {first_open_attempt}, {may_repeat}, {was_reported}, {was_resolved},
-{epoch}, {call_id}, {result_error}, {result}
+{epoch}, {call_id}, {result_error}, {result}, {binding}
 """
 SAVE_EFFECT: Final = f"""
-{{frequent}} INSERT INTO leases_effect VALUES ({{name}}, {{step}}, {_NEW_STEP})
+{{frequent}} INSERT INTO leases_effect (name, step, {_STEP_COLUMNS})
+VALUES ({{name}}, {{step}}, {_NEW_STEP})
 ON CONFLICT (name, step) DO UPDATE SET ({_STEP_COLUMNS}) = ({_EXCLUDED_STEP})
 """
-# Until a step is done, `result_error` says how its latest call failed. A tool's `call_id` is
-# followed by its binding.
+# Until a step is done, `result_error` says how its latest call failed.
 SET_CALL_ERROR: Final = """
 UPDATE leases_effect SET result_error = {error}
-WHERE name = {name} AND step = {step} AND state = 'open'
-AND substr(call_id, 1, length({call_id})) = {call_id}
+WHERE name = {name} AND step = {step} AND state = 'open' AND call_id = {call_id}
 """
 _LACKS_RESULT: Final = "effect.state = 'done' AND effect.result_error IS NOT NULL"
 GET_MISSING_RESULT: Final = f"""
@@ -391,7 +393,7 @@ FROM saved RETURNING 1
 """
 INSERT_STEP: Final = f"""{{frequent}}
 WITH saved AS (
-    INSERT INTO leases_effect SELECT {{name}}, {{step}}, {_NEW_STEP}
+    INSERT INTO leases_effect (name, step, {_STEP_COLUMNS}) SELECT {{name}}, {{step}}, {_NEW_STEP}
     WHERE CASE WHEN {_IS_AS_EXPECTED} THEN {{clock}} <= {{sent_at}} + {MAX_SWAP_DELAY_MS} END
     ON CONFLICT (name, step) DO NOTHING RETURNING 1
 ) {_RECORD_EVENT}"""
@@ -414,7 +416,7 @@ _SHOWN_STATE: Final = """CASE
     ELSE 'free again'
 END"""
 _READY_SINCE: Final = "CASE WHEN due > 0 THEN due ELSE ready_at END"
-# NULL unless a worker could take the job, and 0 if version 0.7.0 or earlier added it.
+# NULL unless a worker could take the job, and 0 if the time at which it was added is unknown.
 _DUE_SINCE: Final = f"""CASE
     WHEN lease.result IS NOT NULL OR state <> 'open' THEN NULL
     WHEN deadline > {{now}} OR due > {{now}} THEN NULL
@@ -427,8 +429,8 @@ SELECT queue, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DON
 """
 _JOB_STATUS: Final = f"""
 SELECT name, {_SHOWN_STATE}, attempts, due,
-    CASE WHEN job.owner = '{UNCOUNTED_OWNER}' THEN lease.owner ELSE job.owner END,
-    reason, queue, priority, lease.owner, deadline, {_DUE_SINCE}
+    CASE attempt_state WHEN 'uncounted' THEN lease.owner ELSE job.owner END,
+    reason, reason_kind, queue, priority, lease.owner, deadline, {_DUE_SINCE}
 {_FROM_JOBS}
 """
 _IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"
@@ -439,7 +441,7 @@ STATUS_OF_JOBS_NOT_DONE: Final = _JOB_STATUS + _NOT_DONE + _IN_ORDER
 _HOLD_STATUS: Final = """
 SELECT resource,
     CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {now} THEN 'held' ELSE 'unknown' END,
-    0, 0, NULL, NULL, NULL, 0, owner, deadline, NULL
+    0, 0, NULL, NULL, NULL, NULL, 0, owner, deadline, NULL
 FROM lease
 """
 _IS_HELD: Final = "(deadline > {now} AND result IS NULL)"
@@ -464,9 +466,9 @@ SELECT step, (SELECT fence FROM sink WHERE resource = {{name}}), {_EFFECT_COLUMN
 FROM leases_effect AS effect
 WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
 """
-LIST_CALL_IDS: Final = f"""
+LIST_BINDINGS: Final = f"""
 SELECT step, CASE WHEN state = 'open' AND {_HAS_NO_CALL} THEN 'cleared' ELSE state END,
-    epoch, may_repeat, was_resolved, call_id
+    epoch, may_repeat, was_resolved, binding
 FROM leases_effect WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
 """
 # `retry` does not help these jobs. With CROSS JOIN, SQLite reads only their steps.

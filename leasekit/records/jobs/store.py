@@ -15,6 +15,7 @@ from leasekit.backends.base import (
     worker_id,
 )
 from leasekit.errors import EffectResultUnavailable, TransactionConflict
+from leasekit.records import migrations
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.records.events.recorder import recorder_for
@@ -72,7 +73,7 @@ class QueueState(NamedTuple):
 
 
 class JobStore:
-    """One thread's access to the queue. The store creates or migrates it.
+    """One thread's access to the queue. The store creates it if necessary.
 
     Methods repeat a transaction after a conflict with another worker. They leave outages to the
     caller's retry policy.
@@ -86,7 +87,7 @@ class JobStore:
         self.session = session
         self.pending: QueueStep | None = None
         self._search = Search()
-        schema.migrate_once(session)
+        migrations.prepare_queue(session)
         self._recorder = recorder_for(session)
 
     def close(self) -> None:
@@ -283,7 +284,7 @@ class JobStore:
         try:
             (count,) = self.session.execute_for_names(change)
         except TransactionConflict:
-            schema.read_version(self.session)  # a later release may have migrated the queue
+            migrations.refuse_old_version(migrations.read_version(self.session))  # or a later one
             raise
         return count
 
@@ -292,7 +293,7 @@ class JobStore:
 
         With `deadlines_ms`, select only completed names whose lease deadline is in that range.
         """
-        schema.read_version(self.session)  # these statements do not check it
+        migrations.read_version(self.session)  # these statements do not check it
         forgotten = list(names)
 
         def select_forgotten(rows: Iterable[Row]) -> None:

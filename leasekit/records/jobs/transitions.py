@@ -6,10 +6,10 @@ among them when an attempt ends. All times are in milliseconds.
 """
 
 from collections.abc import Callable
-from enum import Enum, IntEnum, auto
+from enum import IntEnum, StrEnum, auto
 from typing import Final, NamedTuple
 
-from leasekit.records.jobs.reasons import NO_REASON, WORKER_DIED, Reason, ReasonKind, decode_reason
+from leasekit.records.jobs.outcomes import NO_REASON, WORKER_DIED, Reason, ReasonKind
 from leasekit.records.leases import rules
 from leases import Lease, LeaseRow, SinkRow
 
@@ -22,8 +22,8 @@ FENCED_REASON: Final = "another client raised its fence in the sink"
 NO_ATTEMPTS: Final = Reason("it has no attempts left")
 
 
-class AttemptState(Enum):
-    """The state of a job's latest attempt."""
+class AttemptState(StrEnum):
+    """The state of a job's latest attempt. It is stored in lower case."""
 
     ENDED = auto()  # its outcome is recorded, or there has been no attempt
     COUNTED = auto()  # it has no outcome yet, and is included in `attempts`
@@ -134,7 +134,7 @@ def claim(
     try:
         granted = rules.grant(job.lease, job.sink, worker, now, ttl_ms, job.floor)
     except OverflowError as error:
-        return give_up(job, now, decode_reason(str(error)))
+        return give_up(job, now, Reason(str(error)))
     if granted is None:
         return job
     lease, sink = granted

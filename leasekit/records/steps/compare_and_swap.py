@@ -8,7 +8,7 @@ difference, the caller reads the rows and applies the transition again.
 from leasekit.backends.base import Parameters, Session
 from leasekit.records.events.model import NewEvent
 from leasekit.records.jobs import sql
-from leasekit.records.jobs.reasons import NO_REASON
+from leasekit.records.jobs.outcomes import NO_REASON
 from leasekit.records.jobs.transitions import AttemptState, JobRecord
 from leasekit.records.steps import stored_format
 from leasekit.records.steps.model import Caller, Effect, StepRecord
@@ -52,7 +52,7 @@ def swap_step(
 def to_parameters(effect: Effect, prefix: str = "") -> Parameters:
     """Return the columns of a step's row."""
     fields = effect._asdict()
-    fields["call_id"] = stored_format.encode(effect.call_id, fields.pop("binding"))
+    fields["binding"] = effect.binding and stored_format.encode(effect.binding)
     return {
         prefix + name: int(each) if isinstance(each, bool) else each
         for name, each in fields.items()

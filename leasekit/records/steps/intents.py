@@ -13,7 +13,7 @@ from leases import Lease, LeaseRow
 
 
 def has_effect_table(session: Session) -> bool:
-    """Return whether the database can have intents. A hold migrates it only for an effect."""
+    """Return whether the database can have intents. A hold creates the table only for an effect."""
     return bool(session.read((sql.HAS_EFFECT_TABLE, {})).results[0])
 
 

@@ -152,19 +152,15 @@ class Effect(NamedTuple):
 
     def is_supplied(self) -> bool:
         """Return whether the step has a result that came from an operator."""
-        if self.state != "done" or self.result_error is not None:
-            return False
-        # Releases before 0.20.0 left no mark. A step that was resolved and then called again is
-        # past its first attempt.
-        is_unmarked_null = self.was_resolved and self.attempt == 1 and self.result is None
-        return self.call_id == OPERATOR_CALL_ID or bool(is_unmarked_null and not self.binding)
+        has_result = self.state == "done" and self.result_error is None
+        return has_result and self.call_id == OPERATOR_CALL_ID
 
     def with_result(self, result: JobResult) -> Effect:
         """Return the row of the step once it is done."""
-        typed = (
+        name, omitted = (
             (result.type_name, result.omitted) if isinstance(result, TypedResult) else (None, {})
         )
-        binding = self.binding and self.binding.with_result_type(*typed)
+        binding = self.binding and self.binding._replace(result_type=name, omitted=omitted)
         return self._replace(
             state="done", result=result.json, result_error=result.error, binding=binding
         )

@@ -123,13 +123,15 @@ def add_positions(session: Session, call: Call, positions: Mapping[str, list[int
 
 def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
     """Return each step of a name. One without a binding gets UNKNOWN_BINDING."""
-    return parse_bound_steps(session.read((sql.LIST_CALL_IDS, {"name": name})).results[0])
+    return parse_bound_steps(session.read((sql.LIST_BINDINGS, {"name": name})).results[0])
 
 
 def parse_bound_steps(rows: Iterable[Row]) -> dict[str, BoundStep]:
-    """Like `read_bound_steps`, for the rows of LIST_CALL_IDS."""
+    """Like `read_bound_steps`, for the rows of LIST_BINDINGS."""
     return {
-        step: BoundStep._make((*fields, stored_format.decode(column)[1] or UNKNOWN_BINDING))
+        step: BoundStep._make(
+            (*fields, stored_format.decode(column) if column else UNKNOWN_BINDING)
+        )
         for step, *fields, column in rows
     }
 
@@ -285,6 +287,5 @@ def _parse_step(name: str, row: Row) -> StepRecord:
 
 def parse_effect(columns: Sequence[Any]) -> Effect:
     """Parse the columns of a step, in the order of the fields of `Effect`."""
-    effect = Effect(*columns)
-    call_id, bound = stored_format.decode(effect.call_id)
-    return effect._replace(call_id=call_id, binding=bound)
+    *fields, binding = columns
+    return Effect._make((*fields, binding and stored_format.decode(binding)))

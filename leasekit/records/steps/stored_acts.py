@@ -1,6 +1,6 @@
 """Find the acts among the stored steps, including those that have no mark of the replay rule.
 
-Up to 0.27.0, a step has a mark only under `require_replay`, and never if it is repeatable. The
+A migrated step has a mark only under `require_replay`, and never if it is repeatable. The
 history shows which calls were running when an unmarked step began, and only those can enclose it.
 """
 

@@ -3,19 +3,13 @@
 The layers for agents fill most of the fields, but any process can read and change a step, so the
 format is defined here.
 
-The column `call_id` of `leases_effect` starts with the ID of the latest call. If the step has a
-`Binding`, a space and a JSON array of three items follow:
+The column `binding` of `leases_effect` has a JSON object with the fields of `Binding`. Empty ones
+are omitted:
 
-    ID [{"order": DIGEST, "return": "Receipt"}, [REFUSAL, ..., [null, "", "", NOTES]], false]
-
-1. The digest of each compared argument in the latest intent. If the result was not returned as
-   JSON, the key "return" has the name of its class.
-2. The refused calls, each as an array of the fields of `Refusal`. A last entry can have null in
-   place of the arguments, and then holds the notes.
-3. Whether `resolve --accept` has let any arguments replay the result.
-
-The notes are an object with the fields of `Binding` from `details` on. Empty ones are omitted:
-
+    digests         The digest of each compared argument in the latest intent.
+    refusals        The refused calls, each as an array of the fields of `Refusal`.
+    accepts_any     Whether `resolve --accept` has let any arguments replay the result.
+    result_type     The name of the result's class, if it was not returned as JSON.
     details         Digests of what the arguments have besides their JSON.
     conflict_epoch  The latest epoch that had a conflict.
     positions       The numbers that LangGraph has given to the step's interrupts, subgraphs and
@@ -24,12 +18,12 @@ The notes are an object with the fields of `Binding` from `details` on. Empty on
     is_owed         Whether a retry can skip the step, so that `resolve --again` does not clear it.
     is_provisional  Whether the attempt that made the call can still undo `is_owed`.
     tick            Orders the intents and a model's replies within one epoch.
-    request         For a model's call, an array of the fields of `ModelRequest`.
+    request         For a model's call, an object with the fields of `ModelRequest`.
     identity        Tells a tool's latest call from equal ones.
     place           A digest of the call and the LangGraph task around a turn's step.
     marks           The supersteps and tasks of a turn that have called the step.
     retry_epoch     The epoch up to which `resolve --again` has ended the replay of its failures.
-    act             For a call that later attempts must reach, an array of the fields of `Act`.
+    act             For a call that later attempts must reach, an object with the fields of `Act`.
     has_unplaced_acts
                     Whether its function has called `record_once`, or can have called an act on a
                     thread without the context.
@@ -50,12 +44,11 @@ MAX_REFUSALS: Final = 100  # of one step; a replay of an earlier one is a confli
 INHERITED_EPOCH: Final = 0  # of a step from another job; see `turn_steps`
 INHERITED_PREFIX: Final = "earlier turn "  # of one with a result, so the job can have its own
 CLOCK_SEQUENCES: Final = 2**14  # of a UUID, where LangGraph stores the number of a superstep
-RESULT_TYPE: Final = "return"  # which no parameter can be named
 INTERRUPT_TYPE: Final = "langgraph.errors.GraphInterrupt"
 # In `Act.enclosing`, these say that it is unknown which step, or which saved task, encloses an act.
 ANY_STEP: Final = "step"
 ANY_SAVER: Final = "saver"
-UNKNOWN_POSITION: Final = "unknown"  # of an interrupt that 0.21.0 has stored only as a refusal
+UNKNOWN_POSITION: Final = "unknown"  # of an interrupt that is stored only as a refusal
 
 Digests = Mapping[str, str]  # maps each compared parameter to a digest of its value
 # By the path of a part: the names of a model's unset fields, or of a datetime's zone.
@@ -89,7 +82,7 @@ class Arguments(NamedTuple):
 
 
 def detail_key(name: str, digest: str) -> str:
-    """Tie a detail to its value, because a worker of 0.21.0 replaces only the digests."""
+    """Tie a detail to its value, because the intent and the refusals can have different ones."""
     return f"{name} {digest}"
 
 
@@ -118,8 +111,6 @@ class ModelRequest(NamedTuple):
     refusals: Mapping[str, Refusal]  # that the reply has answered, by the identity of each call
     failures: Mapping[str, Refusal]  # likewise, but replayed only if a step has started since
     tool_names: Mapping[str, str]  # by the ID of each call, if the server can keep the history
-    topic: str = ""  # unused, as is the next; they keep the later fields in their places
-    continues: str = ""
     seconds: float = 0  # until the reply was complete
     waits_for: str = ""  # the step of the last other reply in that time
 
@@ -220,11 +211,6 @@ class Binding(NamedTuple):
         """Return the binding after a refused call."""
         return self._replace(refusals=(*self.refusals, refusal)[-MAX_REFUSALS:])
 
-    def with_result_type(self, name: str | None, omitted: Omitted) -> Binding:
-        """Return the binding of a step that is done. 0.21.0 must find no refusal to replay."""
-        refusals = tuple(each for each in self.refusals if each.arguments != self.digests)
-        return self._replace(result_type=name, omitted=omitted, refusals=refusals)
-
 
 class BoundStep(NamedTuple):
     """The fields of `Effect` that later attempts need for all steps."""
@@ -253,7 +239,7 @@ class BoundStep(NamedTuple):
     def may_have_unplaced_acts(self) -> bool:
         """Return whether its function can have called acts that are enclosed by ANY_STEP.
 
-        Only the outcome of a function says that, and not one that 0.27.0 has stored.
+        Only the outcome of a function says that, and only in a step that has a tick.
         """
         is_unknown = not self.binding.tick or (self.state == "cleared" and not self.binding.act)
         lacks_outcome = self.state == "open" or self.was_resolved
@@ -268,51 +254,31 @@ class BoundStep(NamedTuple):
         return self.epoch, self.binding.tick
 
 
-# Of a step whose arguments are not known, for example because version 0.20.0 resolved it.
+# Of a step whose arguments are not known.
 UNKNOWN_BINDING: Final = Binding({})
-_FIRST_NOTE: Final = Binding._fields.index("details")
-_NOTES: Final = Binding._fields[_FIRST_NOTE:]  # those that 0.21.0 lacks
 _to_json: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
-def encode(call_id: str, binding: Binding | None) -> str:
-    """Return the value of the column `call_id`.
-
-    Workers of 0.20.0 cannot write to the table if it has another column. A second table would need
-    new privileges, and their `forget` would leave its rows behind.
-
-    Workers of 0.21.0 read three fields. The result's type is therefore stored as an argument, which
-    stops them with a conflict, and the other fields as a refusal that matches no call.
-    """
-    if binding is None:
-        return call_id
-    digests = dict(binding.digests)
-    if binding.result_type is not None:
-        digests[RESULT_TYPE] = binding.result_type
-    notes = {name: each for name, each in zip(_NOTES, binding[_FIRST_NOTE:], strict=True) if each}
-    refusals = [*binding.refusals, (None, "", "", notes)] if notes else binding.refusals
-    return f"{call_id} {_to_json([digests, refusals, binding.accepts_any])}"
+def encode(binding: Binding) -> str:
+    """Return the value of the column `binding`."""
+    fields = {name: each for name, each in binding._asdict().items() if each}
+    for name in fields.keys() & {"request", "act"}:
+        fields[name] = fields[name]._asdict()
+    return _to_json(fields)
 
 
-def decode(column: str) -> tuple[str, Binding | None]:
+def decode(column: str) -> Binding:
     """Undo `encode`."""
-    call_id, _, text = column.partition(" ")
-    if not text:
-        return call_id, None
-    digests, entries, accepts_any = json.loads(text)
-    result_type = digests.pop(RESULT_TYPE, None)
-    refusals = []
-    notes: dict[str, Any] = {}
-    for each in entries:
-        if each[0] is None:
-            notes.update(each[-1])
-            continue
-        refusals.append(refusal := Refusal(*each))
-        if refusal.type_name == INTERRUPT_TYPE:
-            notes.setdefault("positions", {UNKNOWN_POSITION: []})
-    if request := notes.get("request"):
-        notes["request"] = ModelRequest(*request[: len(ModelRequest._fields)])
-    if act := notes.get("act"):
-        notes["act"] = Act(*act[: len(Act._fields)])
-    known = {name: each for name, each in notes.items() if name in _NOTES}
-    return call_id, Binding(digests, tuple(refusals), accepts_any, result_type, **known)
+    return to_binding(json.loads(column))
+
+
+def to_binding(fields: dict[str, Any]) -> Binding:
+    """Convert the JSON object of a binding, which this changes."""
+    refusals = tuple(Refusal(*each) for each in fields.pop("refusals", ()))
+    if any(each.type_name == INTERRUPT_TYPE for each in refusals):
+        fields.setdefault("positions", {UNKNOWN_POSITION: []})
+    if request := fields.get("request"):
+        fields["request"] = ModelRequest(**request)
+    if act := fields.get("act"):
+        fields["act"] = Act(**act)
+    return Binding(fields.pop("digests", {}), refusals, **fields)

@@ -53,13 +53,6 @@ class CorrectionTest(StepTestCase):
         self.assertEqual((result("job"), len(self.calls)), ("m-1", 1))
 
     @slow
-    def test_null_that_an_older_release_supplied_can_be_corrected(self):
-        self.supply_null()
-        self.execute("UPDATE leases_effect SET call_id = 'unmarked'")
-        self.resolve(done={"id": "m-1"})
-        self.assertEqual(self.step().result, {"id": "m-1"})
-
-    @slow
     def test_repeating_the_first_command_does_not_undo_a_correction(self):
         self.supply_null()
         self.resolve(done={"id": "m-1"})

@@ -330,11 +330,11 @@ class UnmarkedStepTest(RuleTestCase):
 
     def fail_as_earlier_release(self, *path):
         self.fail_after(*path)
-        for step, column in self.rows("SELECT step, call_id FROM leases_effect"):
-            call_id, bound = stored_format.decode(column)
-            old = stored_format.Binding(bound.digests) if bound.digests else None
-            value = stored_format.encode(call_id, old).replace("{", "{{").replace("}", "}}")
-            self.execute(f"UPDATE leases_effect SET call_id = '{value}' WHERE step = '{step}'")
+        for step, column in self.rows("SELECT step, binding FROM leases_effect"):
+            digests = stored_format.decode(column).digests
+            value = stored_format.encode(stored_format.Binding(digests))
+            value = f"'{value}'".replace("{", "{{").replace("}", "}}") if digests else "NULL"
+            self.execute(f"UPDATE leases_effect SET binding = {value} WHERE step = '{step}'")
 
     def test_replay_stands_only_for_the_steps_that_the_history_shows_inside_it(self):
         self.fail_as_earlier_release(self.around("a"), "refund")

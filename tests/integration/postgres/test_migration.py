@@ -6,6 +6,10 @@ python3 -m unittest tests.integration.postgres.test_migration
 from typing import Final
 from unittest import mock
 
+import psycopg
+
+import leasekit
+from leasekit import sql
 from tests.integration.support.backend import PostgresSchemaTestCase
 from tests.integration.support.postgres import server
 from tests.records import test_dumps, test_migration
@@ -45,11 +49,49 @@ class AtomicityTest(PostgresSchemaTestCase, test_migration.AtomicityTest):
 
 
 class ReadOnlyTest(PostgresSchemaTestCase, test_migration.ReadOnlyTest):
-    def test_check_succeeds_during_the_migration(self) -> None:
-        self.assertEqual(self.run_during_migration("check")[0], 0)
+    pass
 
-    def test_reconcile_succeeds_during_the_migration(self) -> None:
-        self.assertEqual(self.run_during_migration("reconcile")[0], 0)
+
+class RunningJobTest(PostgresSchemaTestCase, test_migration.RunningJobTest):
+    def test_claim_that_is_in_progress_prevents_the_migration(self) -> None:
+        self.load_stopped_dump()
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as worker:
+            worker.execute("SELECT FROM leases_queue WHERE name = 'dead' FOR UPDATE")
+            process = self.start("migrate")
+            waiter = f"SELECT 1 {FROM_CLIENTS} AND wait_event_type = 'Lock'"
+            self.wait_until(lambda: self.query(waiter), "the migration waits")
+            worker.execute("UPDATE lease SET deadline = 9e12 WHERE resource = 'dead'")
+        self.assertIn("job 'dead' has a lease", process.communicate(timeout=TIMEOUT_SECONDS)[1])
+
+
+class StrayCallTest(PostgresSchemaTestCase):
+    """Only `leases migrate` and `add` without names migrate a server's queue."""
+
+    release = "0.27.0"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.load_stopped_dump()
+        before = self.read_queue()
+        self.addCleanup(lambda: self.assertEqual(self.read_queue(), before))
+
+    def read_queue(self):
+        return [self.dump()[f"leases_{name}"] for name in ("queue", "effect", "schema")]
+
+    def test_commands_are_told_the_command(self) -> None:
+        for command in test_migration.QUEUE_COMMANDS:
+            self.assert_fails_in_one_line(*command.split(), expected="`leases migrate`")
+
+    def test_empty_batches_are_told_the_command(self) -> None:
+        self.assertRaisesRegex(leasekit.LeasesError, "`leases migrate`", leasekit.add_many, {})
+        process = self.start("add")
+        self.assertIn("`leases migrate`", process.communicate("", TIMEOUT_SECONDS)[1])
+
+    def test_handle_and_transaction_are_told_the_command(self) -> None:
+        with leasekit.connect() as db, self.assertRaisesRegex(leasekit.LeasesError, "migrate`"):
+            leasekit.result("echo", db=db)
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+            self.assertRaisesRegex(ValueError, "`leases migrate`", sql.add, connection, "a", "b")
 
 
 class NewerSchemaTest(PostgresSchemaTestCase, test_migration.NewerSchemaTest):
@@ -63,7 +105,7 @@ class UnknownStateTest(PostgresSchemaTestCase, test_migration.UnknownStateTest):
 class SlowMigrationTest(PostgresSchemaTestCase):
     def setUp(self) -> None:
         super().setUp()
-        self.load_dump()
+        self.load_stopped_dump()
 
     def pause_migration(self, expression: str) -> None:
         trigger = PAUSE_MIGRATION.format(schema=self.schema, pause=expression)
@@ -78,35 +120,30 @@ class SlowMigrationTest(PostgresSchemaTestCase):
     def wait_for_rows(self, query: str) -> None:
         self.wait_until(lambda: self.query(query), f"{query!r} returns a row")
 
-    def test_migration_outlasts_the_statement_timeout_of_a_worker(self) -> None:
-        self.pause_migration("pg_sleep(1.5)")
-        self.assertEqual(self.leases("work", "--queue", "empty", "true"), (0, "", ""))
-        self.assertIn("leases_queue", self.tables())
-
     def test_migration_outlasts_the_response_timeout(self) -> None:
         self.pause_migration("pg_sleep(2.5)")
         with mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 1.0):
-            self.assert_succeeds("add", "new")
+            self.assert_succeeds("migrate")
 
     def test_terminated_migration_leaves_the_old_queue_whole(self) -> None:
         self.close_gate()
         before = self.dump()
-        process = self.start("add", "new")
+        process = self.start("migrate")
         self.wait_for_rows(f"SELECT 1 {FROM_PAUSED_CLIENTS}")
         process.kill()
         process.wait(TIMEOUT_SECONDS)
         self.query(f"SELECT pg_terminate_backend(pid) {FROM_CLIENTS}")
         self.assertEqual(self.dump(), before)
 
-    def test_commands_that_wait_for_the_migration_succeed(self) -> None:
+    def test_migration_that_waits_for_another_succeeds(self) -> None:
         self.close_gate()
-        processes = [self.start("add", "first")]
+        processes = [self.start("migrate", "-q")]
         self.wait_for_rows(f"SELECT 1 {FROM_PAUSED_CLIENTS}")
-        processes += self.start("add", "second"), self.start("result", "done", "--wait", "1min")
-        self.wait_for_rows(f"SELECT 1 {FROM_CLIENTS} AND wait_event_type = 'Lock' OFFSET 1")
+        processes.append(self.start("migrate", "-q"))
+        self.wait_for_rows(f"SELECT 1 {FROM_CLIENTS} AND wait_event_type = 'Lock'")
         self.execute("DELETE FROM gate")
         outputs = [process.communicate(timeout=TIMEOUT_SECONDS) for process in processes]
-        self.assertEqual(outputs, [("", ""), ("", ""), ("null\n", "")])
+        self.assertEqual(outputs, [("", "")] * 2)
 
 
 class PrivilegeTest(PostgresSchemaTestCase):
@@ -116,7 +153,7 @@ class PrivilegeTest(PostgresSchemaTestCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.load_dump()
+        self.load_stopped_dump()
         self.role = f"{self.schema}_role"
         self.execute(
             f"CREATE ROLE {self.role} LOGIN; GRANT USAGE ON SCHEMA {self.schema} TO {self.role};"
@@ -142,9 +179,7 @@ class PrivilegeTest(PostgresSchemaTestCase):
 
     def test_role_is_told_that_the_owner_must_migrate(self) -> None:
         before = self.dump()
-        for argv in ("add", "new"), ("work", "true"):
-            self.assert_fails_in_one_line(*argv, expected="migrate")
-        self.assert_succeeds("status")
+        self.assert_fails_in_one_line("migrate", expected="`leases migrate` as the owner")
         self.assertEqual(self.dump(), before)
 
 
@@ -158,3 +193,20 @@ class ThirdVersionPrivilegeTest(PrivilegeTest):
     queue_table = (
         "leases_queue, leases_installation, leases_generation, leases_fence, leases_operation"
     )
+
+
+class FourthVersionPrivilegeTest(PrivilegeTest):
+    release = "0.27.0"
+    queue_table = "leases_queue"
+
+    def setUp(self) -> None:
+        super().setUp()
+        tables = f"ALL TABLES IN SCHEMA {self.schema}"
+        self.execute(f"GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO {self.role}")
+
+    def test_policy_that_hides_rows_from_the_owner_prevents_the_migration(self) -> None:
+        self.execute(f"""
+            ALTER TABLE leases_queue OWNER TO {self.role};
+            ALTER TABLE leases_queue ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""")
+        self.addCleanup(self.execute, f"REASSIGN OWNED BY {self.role} TO CURRENT_USER")
+        self.assert_fails_in_one_line("migrate", expected="row-level security")

@@ -48,12 +48,12 @@ from tests.support.holds import TIMEOUT_SECONDS
 
 START_ATTEMPT = """
 DELETE FROM leases_queue; DELETE FROM lease; DELETE FROM sink; DELETE FROM leases_effect;
-DELETE FROM leases_event; UPDATE leases_schema SET version = 4;
+DELETE FROM leases_event; UPDATE leases_schema SET version = 5;
 INSERT INTO lease VALUES ('job', 'A', 1, 9e12); INSERT INTO sink VALUES ('job', 1, 0, 0)
 """
 ADD_JOB = """
-INSERT INTO leases_queue (name, state, due, attempts, epoch, owner)
-VALUES ('job', 'open', 0, 1, 1, 'A') ON CONFLICT DO NOTHING
+INSERT INTO leases_queue (name, state, due, attempts, epoch, attempt_state, owner)
+VALUES ('job', 'open', 0, 1, 1, 'counted', 'A') ON CONFLICT DO NOTHING
 """
 ADD_INTENT = """
 INSERT INTO leases_effect VALUES ('job', '{}', 'key', 'open', 1, 1, 0, 0, 0, 1, 'other')
@@ -68,12 +68,13 @@ CHANGES = (
     *ENDINGS,
     *(f"DELETE FROM {table}" for table in ("leases_queue", "lease", "sink", "leases_effect")),
     ADD_JOB,
-    f"{ADD_JOB}; UPDATE leases_queue SET state = 'cancelled', owner = NULL",
+    f"{ADD_JOB}; UPDATE leases_queue "
+    "SET (state, attempt_state, owner) = ('cancelled', 'ended', NULL)",
     ADD_INTENT.format("mail"),
     ADD_INTENT.format("other"),
     "UPDATE leases_queue SET state = 'unknown'",
-    "UPDATE leases_queue SET owner = NULL",
-    "UPDATE leases_queue SET owner = ''",
+    "UPDATE leases_queue SET attempt_state = 'ended', owner = NULL",
+    "UPDATE leases_queue SET attempt_state = 'uncounted', owner = NULL",
     "UPDATE leases_queue SET due = 9, attempts = 3, epoch = 2, place = 'p', reason = 'r'",
     "UPDATE lease SET owner = 'B'",
     "UPDATE lease SET result = 'done'",
@@ -82,12 +83,13 @@ CHANGES = (
     "UPDATE leases_effect SET state = 'done', result = '7'",
     "UPDATE leases_effect SET operation_id = 'next'",
     "UPDATE leases_effect SET was_reported = 1",
+    """UPDATE leases_effect SET binding = '{"tick":7}'""",
     "UPDATE leases_effect SET attempt = 2, call_id = 'later'",
     "UPDATE leases_schema SET version = 99",
 )
 LIST_STORED = (
     "SELECT * FROM leases_effect ORDER BY step",
-    "SELECT state, due, attempts, owner FROM leases_queue",
+    "SELECT state, due, attempts, attempt_state, owner FROM leases_queue",
     "SELECT name, epoch, worker, kind, detail FROM leases_event ORDER BY number",
 )
 

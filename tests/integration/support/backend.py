@@ -64,6 +64,14 @@ class PostgresSchemaTestCase(PostgresMixin, SchemaTestCase):
         query = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema() ORDER BY 1"
         return [name for (name,) in self.query(query)]
 
+    def columns(self, table: str) -> list[str]:
+        query = f"SELECT attname FROM pg_attribute WHERE attrelid = '{table}'::regclass"
+        return [name for (name,) in self.query(f"{query} AND attnum > 0 ORDER BY attnum")]
+
+    def indexes(self) -> list[str]:
+        query = "SELECT indexname FROM pg_indexes WHERE schemaname = current_schema()"
+        return [name for (name,) in self.query(f"{query} AND tablename = 'leases_queue'")]
+
 
 class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
     """Runs a queue test on PostgreSQL, and fast-forwards the server's clock too."""
@@ -85,7 +93,7 @@ class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
         for target, render in (
             ("backends.postgres.session.render_sql", dialect.render_sql),
             ("backends.postgres.server_clock.render_sql", dialect.render_sql),
-            ("postgres.connection.apply_settings", apply_settings),
+            ("backends.postgres.connection.apply_settings", apply_settings),
         ):
             patch = mock.patch(f"leasekit.{target}", partial(render_with_offset, render))
             patch.start()

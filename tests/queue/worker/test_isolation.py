@@ -42,6 +42,8 @@ else:
     work(handler, **options)
 """
 
+CRASHED = "attempts = 1, attempt_state = 'counted', owner = 'dead'"
+
 
 class CrashTest(QueueTestCase):
     @slow
@@ -66,7 +68,7 @@ class CrashTest(QueueTestCase):
 
     def test_jobs_still_run_together_after_one_death(self):
         add("a", "b")
-        self.execute("UPDATE leases_queue SET attempts = 1, owner = 'dead'")
+        self.execute(f"UPDATE leases_queue SET {CRASHED}")
         barrier = threading.Barrier(2)
         self.work(lambda held: barrier.wait(TIMEOUT_SECONDS), concurrency=2)
         self.assertEqual(self.jobs("state, attempts"), [("done", 2)] * 2)
@@ -78,7 +80,7 @@ class CrashTest(QueueTestCase):
             new = f"{names[0]} first/new"
             add(first, second, new)
             # A requeue clears the owner, so only the reason shows the crash.
-            self.execute(f"""UPDATE leases_queue SET attempts = 1, reason = 'its worker died'
+            self.execute(f"""UPDATE leases_queue SET attempts = 1, reason_kind = 'worker died'
                 WHERE name = '{names[0]} first/crashed'""")
             self.execute(
                 f"UPDATE leases_queue SET attempts = 4 WHERE name = '{names[0]} first/last'"
@@ -96,7 +98,7 @@ class CrashTest(QueueTestCase):
     def test_job_that_has_to_wait_is_not_passed_within_one_batch(self):
         add("last", "crashed", "behind")
         self.execute("UPDATE leases_queue SET attempts = 4")
-        self.execute("UPDATE leases_queue SET attempts = 1, owner = 'dead' WHERE name = 'crashed'")
+        self.execute(f"UPDATE leases_queue SET {CRASHED} WHERE name = 'crashed'")
         order = []
         self.work(lambda held: order.append(held.name), concurrency=3)
         self.assertEqual(order, ["last", "crashed", "behind"])

@@ -18,8 +18,8 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from leasekit.records.jobs.endings import NO_EVIDENCE, Evidence
+from leasekit.records.jobs.outcomes import NO_REASON, WORKER_DIED, Reason
 from leasekit.records.jobs.outcomes import VerdictKind as Kind
-from leasekit.records.jobs.reasons import WORKER_DIED
 from leases import Lease, LeaseRow
 from tests.records.steps import model_database as db
 from tests.records.steps.model import (
@@ -77,7 +77,7 @@ class Ledger(NamedTuple):
     is_forgiven: bool = False  # whether settling a step has exempted it from the count
     was_held_up: bool = False  # whether the job's latest trouble is a timeout in an outage
     was_held_up_at_claim: bool = False
-    reason_at_claim: str | None = None
+    reason_at_claim: Reason = NO_REASON
     is_final: bool = False
 
     def is_uncounted_early(self):
@@ -199,8 +199,8 @@ class _AttemptSearch(EffectSearch):
 
     def _check_claim(self, ledger, old, new):
         has_crashed = ledger.latest in ledger.counted
-        if has_crashed or old.job.reason != WORKER_DIED.text:
-            is_marked = new.job.reason == WORKER_DIED.text
+        if has_crashed or old.job.reason != WORKER_DIED:
+            is_marked = new.job.reason == WORKER_DIED
             self._observe(AttemptViolation.FALSE_REASON, is_marked != has_crashed)
         return ledger._replace(was_held_up=ledger.was_held_up and not has_crashed)
 
@@ -272,7 +272,7 @@ class _AttemptSearch(EffectSearch):
         if own_kind is not Kind.SUCCEEDED and (kind in COUNTED or state != "open"):
             # A wait for a lock has its number before its cause.
             has = str.endswith if own_kind in LOCK_WAITS else str.startswith
-            is_own_reason = has(new.job.reason, ending.verdict.reason)
+            is_own_reason = has(new.job.reason.text, ending.verdict.reason)
             self._observe(AttemptViolation.FALSE_REASON, not is_own_reason)
         replace_reason = *COUNTED, Kind.POSTPONED, *GIVING_UP, *LOCK_WAITS
         was_held_up = ledger.was_held_up and kind not in replace_reason

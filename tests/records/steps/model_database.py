@@ -17,10 +17,16 @@ from leasekit.holds.effects import protocol
 from leasekit.records.events.recorder import Recorder
 from leasekit.records.jobs import endings, sql, transitions
 from leasekit.records.jobs.endings import NO_EVIDENCE, Decision, Ending, Evidence
-from leasekit.records.jobs.outcomes import JobResult, Verdict, VerdictKind
-from leasekit.records.jobs.reasons import HELD_UP_TEXT
-from leasekit.records.jobs.rows import parse_job, stored_owner
-from leasekit.records.jobs.transitions import JobRecord, OpenIntent, Transition
+from leasekit.records.jobs.outcomes import (
+    HELD_UP_TEXT,
+    NO_REASON,
+    JobResult,
+    Reason,
+    Verdict,
+    VerdictKind,
+)
+from leasekit.records.jobs.rows import parse_job
+from leasekit.records.jobs.transitions import AttemptState, JobRecord, OpenIntent, Transition
 from leasekit.records.leases import rules, statements
 from leasekit.records.leases.rules import DEFAULT_RESULT, is_same_grant
 from leasekit.records.steps import intents
@@ -44,8 +50,9 @@ class QueueRow(NamedTuple):
     state: str = "open"
     attempts: int = 0
     epoch: int = 0
+    attempt: AttemptState = AttemptState.ENDED
     owner: str | None = None
-    reason: str | None = None
+    reason: Reason = NO_REASON
 
 
 class Database(NamedTuple):
@@ -67,7 +74,7 @@ class Database(NamedTuple):
         return self._replace(lease=self.lease._replace(deadline=deadline))
 
     def with_job(self, job: JobRecord) -> Database:
-        row = QueueRow(job.state, job.attempts, job.epoch, stored_owner(job), job.reason.text)
+        row = QueueRow(job.state, job.attempts, job.epoch, job.attempt, job.worker, job.reason)
         return Database(row, job.lease, job.sink, self.effects, self.generation)
 
     def job_state(self) -> str | None:
@@ -93,9 +100,9 @@ class Database(NamedTuple):
             OpenIntent.REPORTED if intent.was_reported else OpenIntent.NEW
             for intent in self.blocking_intents()
         ]
-        state, attempts, epoch, owner, reason = self.job
+        state, attempts, epoch, attempt, owner, reason = self.job
         kind = OpenIntent.BYPASSED if self.is_bypassed() else max(kinds, default=OpenIntent.NONE)
-        columns = NAME, state, 0, attempts, epoch, owner, None, reason, 0
+        columns = NAME, state, 0, attempts, epoch, attempt, owner, None, *reason, 0
         return parse_job((*columns, *self.lease[1:], *self.sink[1:], kind))[0]
 
     def read_step(self, step: str) -> StepRecord:
@@ -207,7 +214,7 @@ def new_ending(
     lease: Lease,
     kind: VerdictKind,
     max_attempts: int,
-    reason_at_claim: str | None = None,
+    reason_at_claim: Reason = NO_REASON,
 ) -> Ending:
     """Return an ending of the attempt that started in `epoch`. Its reason names its kind."""
     claimed = Database(QueueRow(epoch=epoch, reason=reason_at_claim)).read_job()

@@ -11,8 +11,7 @@ from leasekit.errors import NotPerformed
 from leasekit.holds.effects import protocol
 from leasekit.records.jobs import endings
 from leasekit.records.jobs import transitions as job_transitions
-from leasekit.records.jobs.outcomes import VerdictKind
-from leasekit.records.jobs.reasons import NO_REASON, WORKER_DIED
+from leasekit.records.jobs.outcomes import NO_REASON, WORKER_DIED, VerdictKind
 from leasekit.records.jobs.transitions import AttemptState, OpenIntent
 from leasekit.records.steps import resolutions, store, transitions
 from tests.records.steps.model_database import NOW

@@ -1,0 +1,40 @@
+"""`leases migrate`: bring the queue's tables to this release's version."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from leasekit.backends.retry import retry_briefly
+from leasekit.backends.urls import locate
+from leasekit.cli.exits import usage_errors
+from leasekit.cli.options import Options, create_parser
+from leasekit.records import migrations
+from leasekit.records.jobs.schema import VERSION
+
+DESCRIPTION: Final = """\
+Migrate the queue's tables to this release's version, or create them if they are
+missing. First stop the workers and producers, and make a backup: earlier
+releases cannot use the queue afterwards. The migration is one transaction, so
+an interruption changes nothing. On PostgreSQL, run it as the tables' owner."""
+EPILOG: Final = """\
+exit status:
+    0  the queue has this release's version
+    2  invalid arguments
+  125  nothing was changed: a job has an unexpired lease, a later release has
+       migrated the queue, or a database error occurred"""
+
+
+def migrate(argv: Sequence[str]) -> int:
+    """Run `leases migrate` and return its exit status."""
+    parser = create_parser("migrate", "[--db PATH]", DESCRIPTION, EPILOG)
+    options = parser.parse_args(argv, Options())
+    with usage_errors():
+        backend = locate(options.db)
+    version = backend.call(lambda session: retry_briefly(partial(migrations.migrate, session)))
+    if version == migrations.NO_QUEUE:
+        options.note(f"created the queue, with schema version {VERSION}")
+    elif version == VERSION:
+        options.note(f"the queue already has schema version {VERSION}")
+    else:
+        options.note(f"migrated the queue from schema version {version} to {VERSION}")
+    return 0

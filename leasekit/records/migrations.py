@@ -1,0 +1,337 @@
+"""Create the queue, or migrate an earlier version of it. No other module knows those versions.
+
+    1   The jobs are in `leases_job`, and no version is recorded.
+    2   They are in `leases_queue`, with payloads, and `leases_schema` records the version.
+    3   Adds the tables of operation IDs.
+    4   Adds `leases_effect`.
+    5   Adds the columns `attempt_state`, `reason_kind`, `lock_waits` and `binding`.
+
+The programs of version 1 check no version. Every later queue therefore has a table `leases_job`
+without their columns, on which each of their statements fails.
+
+Code that uses the queue first calls `prepare_queue` or `has_queue`, and then reads one version.
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Any, Final
+from weakref import WeakSet
+lazy import json
+lazy from datetime import UTC, datetime
+
+from leasekit.backends.base import (
+    OLD_QUEUE_TABLE,
+    QUEUE_TABLE,
+    Backend,
+    Parameters,
+    Row,
+    RowUpdate,
+    Session,
+    Transaction,
+    copy_grants,
+    worker_id,
+)
+from leasekit.records.jobs import schema
+from leasekit.records.jobs.schema import EFFECT_TABLE, GENERATION_TABLE, VERSION, VERSION_TABLE
+from leases import LeasesError
+lazy from leasekit.records.steps import stored_format
+
+NO_QUEUE: Final = 0
+PAGE_SIZE: Final = 1000  # of the rows that Python converts
+_LAST_SECOND: Final = 253_402_300_799  # that a `datetime` can have
+LIST_TABLES: Final = f"""
+SELECT name FROM {{tables}} WHERE name IN (
+    'lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_TABLE}', '{GENERATION_TABLE}',
+    '{EFFECT_TABLE}'
+)
+"""
+_LIST_COLUMNS: Final = "SELECT name FROM {queue_columns}"
+
+# The owner of an uncounted attempt is empty, and the caller may be a hold of that job's name.
+_FIND_RUNNING_JOB: Final = """
+SELECT name, deadline FROM leases_queue AS job JOIN lease ON resource = name
+WHERE deadline > {now} AND lease.result IS NULL
+AND (job.owner = lease.owner OR job.owner = '' AND lease.owner <> {caller})
+ORDER BY deadline DESC LIMIT 1
+"""
+
+_FIRST_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
+_LIST_USERS_INDEXES: Final = """
+SELECT sql FROM sqlite_master
+WHERE type = 'index' AND tbl_name = 'leases_job' AND sql IS NOT NULL AND name <> 'leases_job_due'
+"""
+_MOVE_JOBS_ON_SQLITE: Final = (  # which cannot change a CHECK constraint
+    schema.CREATE_QUEUE,
+    f"INSERT INTO leases_queue ({_FIRST_COLUMNS}) SELECT {_FIRST_COLUMNS} FROM leases_job",
+    "DROP TABLE leases_job",
+)
+_MOVE_JOBS_ON_POSTGRES: Final = (  # renaming keeps the table's owner, privileges and indexes
+    "ALTER TABLE leases_job RENAME TO leases_queue",
+    "DROP INDEX IF EXISTS leases_job_due",
+    f"ALTER TABLE leases_queue DROP CONSTRAINT leases_job_state_check, ADD {schema.STATE_CHECK}",
+)
+
+# Up to version 4, `owner` also has the attempt's state, and only the text of `reason` has its kind.
+_CONVERT_JOBS: Final = (
+    """
+UPDATE leases_queue SET attempt_state = CASE owner WHEN '' THEN 'uncounted' ELSE 'counted' END,
+    owner = nullif(owner, '')
+WHERE owner IS NOT NULL
+""",
+    "UPDATE leases_queue SET reason_kind = 'worker died' WHERE reason = 'its worker died'",
+    """
+UPDATE leases_queue SET reason_kind = 'held up'
+WHERE substr(reason, 1, 51) = 'the lease database held it up, and its limit passed'
+""",
+)
+_BLOCKED_REASON: Final = r"blocked by a lock \(wait ([1-9]\d{0,8})\)"
+_LIST_BLOCKED_JOBS: Final = """
+SELECT name, reason FROM leases_queue
+WHERE name > {name} AND substr(reason, 1, 17) = 'blocked by a lock'
+ORDER BY name LIMIT {count}
+"""
+_SET_LOCK_WAITS: Final = """
+UPDATE leases_queue SET reason_kind = 'blocked', lock_waits = {lock_waits} WHERE name = {name}
+"""
+
+# In version 4, a space and the binding follow the ID in `call_id`; see `convert_step`.
+_LIST_BOUND_STEPS: Final = """
+SELECT name, step, call_id FROM leases_effect
+WHERE (name, step) > ({name}, {step}) AND call_id <> replace(call_id, ' ', '')
+ORDER BY name, step LIMIT {count}
+"""
+_SET_BINDING: Final = RowUpdate(
+    one="UPDATE leases_effect SET call_id = ?, binding = ? WHERE name = ? AND step = ?",
+    many="""
+UPDATE leases_effect AS effect SET call_id = new.call_id, binding = new.binding
+FROM ({rows}) AS new (call_id, binding, name, step)
+WHERE (effect.name, effect.step) = (new.name, new.step)
+""",
+)
+# A result of null that an operator has supplied can lack its mark. A step that was resolved and
+# then called again is past its first attempt.
+_MARK_SUPPLIED_RESULTS: Final = """
+UPDATE leases_effect SET call_id = 'operator'
+WHERE state = 'done' AND was_resolved = 1 AND attempt = 1
+AND result IS NULL AND result_error IS NULL AND binding IS NULL
+"""
+_OLD_STEP_LENGTH: Final = 11  # the columns after `name` and `step`
+_OLD_REQUEST: Final = (  # the items of its array; two have no use
+    "parts place task_ids answer_count enclosing refusals failures tool_names _ _ seconds waits_for"
+)
+_OLD_ACT: Final = "enclosing task task_ids may_resume departure_epoch skipped is_accepted position"
+
+_prepared_sessions: Final[WeakSet[Session]] = WeakSet()
+
+# ---- Opening the queue
+
+
+def prepare_queue(session: Session) -> None:
+    """Create the queue if it is missing, and treat an earlier version as `has_queue` does.
+
+    This checks once for each session. The caller's statements notice a later version.
+    """
+    if session not in _prepared_sessions:
+        version = read_version(session)
+        if session.backend.is_server and version != NO_QUEUE:
+            refuse_old_version(version)
+        if version != VERSION:
+            migrate(session)
+        _prepared_sessions.add(session)
+
+
+def has_queue(backend: Backend, session: Session | None = None) -> bool:
+    """Return whether the database has a queue, which then has the current version.
+
+    An earlier one is migrated only on SQLite. On a server, one stray call would stop every program
+    of the earlier release, so this raises LeasesError.
+    """
+    version = read_version(session or backend)
+    if version in (NO_QUEUE, VERSION):
+        return version == VERSION
+    if backend.is_server:
+        refuse_old_version(version)
+    try:
+        migrate(session) if session else backend.call(migrate)
+    except PermissionError as error:
+        raise LeasesError(f"{describe_old_version(version)} as a user who can write") from error
+    return True
+
+
+def refuse_old_version(version: int) -> None:
+    """Raise LeasesError unless the version is the current one."""
+    if version != VERSION:
+        raise LeasesError(describe_old_version(version))
+
+
+def describe_old_version(version: int) -> str:
+    """Return the cause and the remedy, for a caller that does not migrate."""
+    return (
+        f"the queue has schema version {version}, but this release requires {VERSION}; stop the "
+        "workers and producers, make a backup, and run `leases migrate`"
+    )
+
+
+def read_version(reader: Backend | Session) -> int:
+    """Return the version of the queue, or NO_QUEUE. Raise SchemaTooNew if it is unsupported."""
+
+    def select(template: str) -> list[Row]:
+        return reader.read((template, {})).results[0]
+
+    return version_of({name for (name,) in select(LIST_TABLES)}, select)
+
+
+def version_of(tables: Collection[str], select: Callable[[str], list[Row]]) -> int:
+    """Like `read_version`, given the result of LIST_TABLES and a way to run a template."""
+    if VERSION_TABLE not in tables:
+        return 1 if OLD_QUEUE_TABLE in tables else NO_QUEUE
+    ((recorded,),) = select(schema.GET_VERSION)
+    schema.check_version(recorded)
+    if EFFECT_TABLE not in tables:
+        return 3 if GENERATION_TABLE in tables else 2
+    if recorded is None:  # `leases salvage` can lose the row
+        return VERSION if ("lock_waits",) in select(_LIST_COLUMNS) else 4
+    return VERSION if recorded == VERSION else 4
+
+
+def for_version(template: str, version: int) -> str:
+    """Adapt a query that uses only the first version's columns, for the commands that repair."""
+    return template.replace(QUEUE_TABLE, OLD_QUEUE_TABLE) if version == 1 else template
+
+
+# ---- Creating and migrating it
+
+
+def migrate(session: Session) -> int:
+    """Create or migrate the queue in one transaction, and return the version that it had.
+
+    Raise LeasesError, and change nothing, while a job has an unexpired lease.
+    """
+    is_server = session.backend.is_server
+    with session.transaction(("{lock_schema}", {}), (LIST_TABLES, {})) as transaction:
+        # Another process, even of a later release, may have done it before this one got the lock.
+        tables = {name for (name,) in transaction.results[-1]}
+        version = version_of(tables, lambda template: transaction.select((template, {}), 0))
+        if version == VERSION:
+            return version
+        if version == NO_QUEUE:
+            transaction.change_schema([schema.CREATE_QUEUE])
+        else:
+            _refuse_running_job(transaction, version, is_server=is_server)
+            _migrate_jobs(transaction, version, is_server=is_server)
+        if version == 4:
+            _migrate_steps(transaction)
+        _create_other_tables(transaction, tables, is_server=is_server)
+    return version
+
+
+def _create_other_tables(
+    transaction: Transaction, tables: Collection[str], *, is_server: bool
+) -> None:
+    missing = [table for table in schema.CREATE_OTHERS if table not in tables]
+    statements = [each for table in missing for each in schema.CREATE_OTHERS[table]]
+    if is_server:  # a role that could use or dump the queue needs no further GRANT
+        if VERSION_TABLE in missing:
+            statements.append("GRANT SELECT ON leases_schema, leases_job TO PUBLIC")
+        if GENERATION_TABLE in missing:
+            statements.append(copy_grants(QUEUE_TABLE, ["leases_installation", GENERATION_TABLE]))
+        if EFFECT_TABLE in missing:
+            statements.append(copy_grants(QUEUE_TABLE, [EFFECT_TABLE]))
+    transaction.change_schema([*statements, *schema.SET_VERSION])
+    transaction.execute(schema.CREATE_INSTALLATION_ID, {"id": schema.random_id()})
+
+
+def _refuse_running_job(transaction: Transaction, version: int, *, is_server: bool) -> None:
+    """Lock the jobs against claims, and raise LeasesError if one of them has an unexpired lease."""
+    if is_server:  # a policy that hides rows must cause an error, or they would stay unconverted
+        lock = for_version("LOCK TABLE leases_queue", version)
+        transaction.change_schema(["SET LOCAL row_security = off", lock])
+    query = for_version(_FIND_RUNNING_JOB, version), {"caller": worker_id()}
+    for name, deadline in transaction.select(query, 0):
+        expiry = datetime.fromtimestamp(min(deadline // 1000, _LAST_SECOND), UTC)
+        raise LeasesError(
+            f"cannot migrate the queue from schema version {version} while job {name!r} has a "
+            f"lease, which expires at {expiry:%Y-%m-%d %H:%M:%S} UTC; stop the workers of the "
+            "earlier release, and run `leases migrate` once they have ended or that time has passed"
+        )
+
+
+def _migrate_jobs(transaction: Transaction, version: int, *, is_server: bool) -> None:
+    if version == 1 and is_server:
+        transaction.change_schema(_MOVE_JOBS_ON_POSTGRES)
+    elif version == 1:
+        indexes = [
+            re.sub(r"(?i)(\bON\W+)leases_job\b", r"\1leases_queue", sql, count=1)
+            for (sql,) in transaction.select((_LIST_USERS_INDEXES, {}), 0)
+        ]
+        templates = (each.replace("{", "{{").replace("}", "}}") for each in indexes)
+        transaction.change_schema([*_MOVE_JOBS_ON_SQLITE, *templates])
+    existing = {name for (name,) in transaction.select((_LIST_COLUMNS, {}), 0)}
+    transaction.change_schema(
+        f"ALTER TABLE leases_queue ADD {name} {definition}"
+        for name, definition in schema.QUEUE_COLUMNS.items()
+        if name not in existing
+    )
+    transaction.change_schema(_CONVERT_JOBS)
+    for rows in _read_pages(transaction, _LIST_BLOCKED_JOBS, "name"):
+        for name, reason in rows:
+            if found := re.match(_BLOCKED_REASON, reason):
+                transaction.execute(_SET_LOCK_WAITS, {"name": name, "lock_waits": int(found[1])})
+
+
+def _migrate_steps(transaction: Transaction) -> None:
+    transaction.change_schema(["ALTER TABLE leases_effect ADD binding {text}"])
+    for rows in _read_pages(transaction, _LIST_BOUND_STEPS, "name", "step"):
+        changes = [(*_split_call_id(call_id), name, step) for name, step, call_id in rows]
+        transaction.update_rows(_SET_BINDING, changes)
+    transaction.change_schema([_MARK_SUPPLIED_RESULTS])
+
+
+def _read_pages(transaction: Transaction, template: str, *key: str) -> Iterator[list[Row]]:
+    """Yield the rows of a query whose first columns are its key, and run each page's updates."""
+    after: Parameters = dict.fromkeys(key, "")
+    while rows := transaction.select((template, {**after, "count": PAGE_SIZE}), 0):
+        yield rows
+        transaction.flush()
+        after = dict(zip(key, rows[-1], strict=False))
+
+
+def convert_step(columns: Sequence[Any]) -> Sequence[Any]:
+    """Return the current columns of a step that a turn has copied, perhaps from version 4.
+
+    Those copies are in the application's database, which no migration reaches.
+    """
+    if len(columns) != _OLD_STEP_LENGTH:
+        return columns
+    *others, call_id, result_error, result = columns
+    call_id, binding = _split_call_id(call_id)
+    return *others, call_id, result_error, result, binding
+
+
+def _split_call_id(column: str) -> tuple[str, str | None]:
+    """Return the ID and the binding in a `call_id` of version 4, which has this form.
+
+        ID [{"order": DIGEST, "return": "Receipt"}, [REFUSAL, ..., [null, "", "", NOTES]], false]
+
+    The items are `digests` together with `result_type`, `refusals` followed by the fields of
+    `Binding` that have no other place, and `accepts_any`.
+    """
+    call_id, _, text = column.partition(" ")
+    if not text:
+        return call_id, None
+    digests, entries, accepts_any = json.loads(text)
+    fields = {
+        name: each for entry in entries if entry[0] is None for name, each in entry[-1].items()
+    }
+    for name, items in ("request", _OLD_REQUEST), ("act", _OLD_ACT):
+        if name in fields:
+            fields[name] = dict(zip(items.split(), fields[name], strict=False))
+            fields[name].pop("_", None)
+    fields = {name: each for name, each in fields.items() if name in stored_format.Binding._fields}
+    fields |= {
+        "result_type": digests.pop("return", None),
+        "digests": digests,
+        "refusals": [entry for entry in entries if entry[0] is not None],
+        "accepts_any": accepts_any,
+    }
+    return call_id, stored_format.encode(stored_format.to_binding(fields))
