@@ -32,7 +32,7 @@ from leases import LARGEST, check_int, check_name, to_seconds
 lazy from leasekit.holds.files.publish import fence_path, remove_staging_dir
 
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
-_OMITTED: Final[Any] = object()  # not None: a mistaken `retry(name=None)` must not retry every job
+_OMITTED: Final[Any] = object()  # not None, which is a valid result
 
 
 def add(
@@ -193,7 +193,6 @@ def _revoke_lease(store: JobStore, name: str) -> None:
 
 def retry(
     *names: str,
-    name: str = _OMITTED,
     queue: str | None = None,
     all: bool = False,  # noqa: A002  # as in `leases retry --all`
     db: DatabaseArgument = None,
@@ -209,7 +208,6 @@ def retry(
 
     Args:
         *names: Jobs to requeue.
-        name: One more job to requeue: `retry(name="a")` is the same as `retry("a")`.
         queue: Instead of names, requeue this queue's jobs that were given up.
         all: Instead of names, requeue all jobs that were given up, but no cancelled ones.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
@@ -223,8 +221,6 @@ def retry(
             raised if there is no name, `queue` or `all`.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
-    if name is not _OMITTED:
-        names = (*names, name)
     if queue is not None:
         check_queue_name(queue)
     if bool(names) == (all or queue is not None):

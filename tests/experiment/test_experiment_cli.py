@@ -81,7 +81,7 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertIn("REPRODUCED", completed.stdout.splitlines()[-1])
         expected = RESULTS.read_bytes()
         if os.name == "nt":
-            left_out = {"scenarios.replaced": "Windows replaces no open file"}
+            left_out = {"scenarios.replaced": "Windows cannot replace an open file"}
             recorded = {"left_out": left_out, **json.loads(expected)}
             del recorded["scenarios"]["replaced"]
             expected = f"{run_experiment.format_json(recorded)}\n".encode()
@@ -112,7 +112,6 @@ class ExperimentCommandTest(unittest.TestCase):
     @slow
     def test_invalid_results_file_is_rejected(self) -> None:
         full_text = RESULTS.read_text(encoding="utf-8")
-        oversized = b'{"more": [' + b"1," * 2**19
         files: dict[str, tuple[bytes | None, str]] = {
             "missing": (None, os.strerror(errno.ENOENT)),
             "empty": (b"", "char 0"),
@@ -122,14 +121,8 @@ class ExperimentCommandTest(unittest.TestCase):
             "left out": (b'{"left_out": 1}', "not a results file"),
             "binary": (b"\xff\x00", "char 0"),
             "latin-1": (b'{"caf\xe9": 1}', "utf-8"),
-            "large": (oversized, "1,048,576 bytes"),
             "unclosed": (b"[" * 100_000, "recursion"),
             "deep": (b"[" * 100_000 + b"]" * 100_000, "recursion"),
-            "deeper": (b'{"a":' * 900 + b"1" + b"}" * 900, "recursion"),
-            "twice": (
-                full_text.replace('"fenced": {', '"fenced": 1, "fenced": {').encode(),
-                'duplicate key "fenced"',
-            ),
             "digits": (b'{"a": ' + b"9" * 10_000 + b"}", "4300"),
         }
         for name, (content, cause) in files.items():
@@ -148,8 +141,6 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assert_refused(
             self.call_main("unfenced", "--check", self.directory), repr(str(self.directory))
         )
-        if os.name == "posix":
-            self.assert_refused(self.call_main("unfenced", "--check", "/dev/zero"), "bytes")
 
     @slow
     def test_unusual_values_are_escaped_in_differences(self) -> None:

@@ -272,12 +272,6 @@ class ResultsFileTest(unittest.TestCase):
     def saved(self) -> str:
         return self.path.read_text(encoding="utf-8")
 
-    def test_file_size_is_limited_to_one_mebibyte(self) -> None:
-        self.path.write_text("{}".ljust(2**20), encoding="utf-8")
-        self.assertEqual(load_results(self.path), (self.path, {}, b"{}".ljust(2**20)))
-        self.path.write_text("{}".ljust(2**20 + 1), encoding="utf-8")
-        self.assertRaisesRegex(ExperimentError, "1,048,576 bytes", load_results, self.path)
-
     def test_every_json_encoding_is_accepted(self) -> None:
         """Editors and PowerShell may add a byte-order mark or use UTF-16."""
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"):

@@ -118,8 +118,8 @@ class StandaloneScriptsTest(unittest.TestCase):
         output = completed.stdout.splitlines()
         reason = "the model checker needs the full checkout"
         self.assertIn(f"skipped: the check of every interleaving ({reason})", output)
-        stored_reason = "all orders are tried by experiment/, which isn't here"
-        skipped = dict.fromkeys(PLATFORM_SKIPS, "Windows replaces no open file")
+        stored_reason = "the model checker needs the full checkout"
+        skipped = dict.fromkeys(PLATFORM_SKIPS, "Windows cannot replace an open file")
         skipped |= dict.fromkeys(("guarantees", "restores"), stored_reason)
         scope = f"all 16 scenarios match; {reason}"
         if PLATFORM_SKIPS:

@@ -44,13 +44,6 @@ class DocumentedNamesTest(unittest.TestCase):
 
 
 class PublicApiTest(QueueTestCase):
-    def test_retry_accepts_the_keyword_name(self):
-        leasekit.add("a", "b")
-        self.work(lambda held: 1 / 0, attempts=1)
-        self.assertRaises(TypeError, leasekit.retry, name=None)
-        self.assertEqual(leasekit.retry(name="a"), ["a"])
-        self.assertEqual(self.jobs("state"), [("open",), ("given up",)])
-
     def test_dir_lists_every_export(self):
         spec = find_spec("leasekit")
         unused = module_from_spec(spec)  # other tests have loaded the lazy names of `leasekit`

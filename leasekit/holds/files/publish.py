@@ -48,9 +48,7 @@ from leases import O_PATH, LeaseLost, check_name, raise_if_interrupt, suppress_e
 # A staging directory is named .FILE.KIND-TOKEN, with a suffix while it is being removed.
 REMOVED_SUFFIX: Final = "-"
 TOKEN_PATTERN: Final = re.compile(f"[a-z0-9_]+{REMOVED_SUFFIX}?")
-# A longer token would lower MAX_FILE_NAME_BYTES. Earlier releases fence off only the directories
-# that match TOKEN_PATTERN, so a token cannot use other characters either.
-TOKEN_LENGTH: Final = 15
+TOKEN_LENGTH: Final = 15  # a longer token would lower MAX_FILE_NAME_BYTES
 TOKEN_DIGITS: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
 TOKEN_RANDOM_BITS: Final = 35  # the remaining digits hold the time until the year 2183
 FENCE_SUFFIX: Final = "_"  # replaces the last digit of the token

@@ -1,4 +1,4 @@
-"""Staging directory names are not reused, and are compatible with those of earlier releases."""
+"""Staging directory names are not reused, and sort by their creation time."""
 
 import random
 import unittest
@@ -44,8 +44,3 @@ class TokenTest(unittest.TestCase):
     def test_tokens_sort_after_those_of_earlier_releases(self):
         released_token = f"{NOW_NS >> 20:011x}ffff"
         self.assertGreater(token_at(NOW_NS + 2 * 10**6), released_token)
-
-    def test_tokens_keep_the_released_length_and_characters(self):
-        # An earlier release fences off a holder only if it recognizes the directory's name.
-        for time_ns in 0, NOW_NS, 1000 * YEAR_NS:
-            self.assertRegex(token_at(time_ns), r"\A[a-z0-9_]{15}\Z")

@@ -30,7 +30,7 @@ async def handler(held):
         await asyncio.sleep(0.1)
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # background processes ignore SIGINT
-asyncio.run(work(handler, output="{name}.md", together=2))
+asyncio.run(work(handler, output="{name}.md", concurrency=2))
 """
 
 
@@ -60,7 +60,9 @@ class ConcurrencyTest(AsyncWorkerTestCase):
             write_output(held, held.name)
             running.remove(held.name)
 
-        self.assertEqual(self.run_worker(handler, output=self.folder / "{name}.md", together=2), [])
+        self.assertEqual(
+            self.run_worker(handler, output=self.folder / "{name}.md", concurrency=2), []
+        )
         self.assertEqual(max(concurrency), 2)
         self.assertEqual(self.jobs(), [(name, "done", 1) for name in "abcde"])
         self.assertEqual([(self.folder / f"{name}.md").read_text() for name in "abcde"], [*"abcde"])
@@ -97,7 +99,7 @@ class ConcurrencyTest(AsyncWorkerTestCase):
         async def handler(held):
             started.append(held.name)
 
-        self.run_worker(handler, together=5)
+        self.run_worker(handler, concurrency=5)
         self.assertEqual("".join(started), "abcdefghij")
         self.assertNotIn("jobs.db-wal", list_files(self.folder))  # so every connection is closed
 
@@ -111,7 +113,7 @@ class ConcurrencyTest(AsyncWorkerTestCase):
             if held.name == "bad":
                 raise ZeroDivisionError("failed")
 
-        self.assertEqual(self.run_worker(handler, attempts=2, together=1), ["bad"])
+        self.assertEqual(self.run_worker(handler, attempts=2, concurrency=1), ["bad"])
         self.assertEqual(attempted, ["bad", "good", "bad"])
         rows = self.jobs("state, attempts, reason")
         self.assertEqual(rows, [("given up", 2, "ZeroDivisionError: failed"), ("done", 1, None)])
@@ -128,12 +130,11 @@ class ConcurrencyTest(AsyncWorkerTestCase):
 
     def test_invalid_arguments_claim_no_job(self):
         add("a")
-        invalid = [("together", value) for value in (0, MAX_CONCURRENCY + 1, True, "2")]
+        invalid = [("concurrency", value) for value in (0, MAX_CONCURRENCY + 1, True, "2")]
         for option, value in [*invalid, ("attempts", 0), ("output", "report.md"), ("ttl", 0)]:
             with self.subTest(option, value=value), self.assertRaises((TypeError, ValueError)):
                 self.run_worker(succeed, **{option: value})
         self.assertRaises(ValueError, self.run_worker, succeed, concurrency=0)
-        self.assertRaises(TypeError, self.run_worker, succeed, concurrency=2, together=3)
         with self.assertRaisesRegex(TypeError, "must be a coroutine function"):
             self.run_worker(mock.Mock())
         self.assertEqual(self.jobs(), [("a", "open", 0)])
@@ -243,7 +244,7 @@ class ShutdownTest(AsyncWorkerTestCase):
                     cleaned.append(held.name)
 
             worker = asyncio.create_task(
-                work(handler, output=self.folder / "{name}.md", together=2)
+                work(handler, output=self.folder / "{name}.md", concurrency=2)
             )
             while len(started) < 2 and not worker.done():
                 await asyncio.sleep(0.01)
@@ -268,7 +269,7 @@ class ShutdownTest(AsyncWorkerTestCase):
                     await asyncio.sleep(TIMEOUT_SECONDS)
                 seen.append(held.lost.is_set())
 
-            worker = asyncio.create_task(work(handler, together=1))
+            worker = asyncio.create_task(work(handler, concurrency=1))
             await started.wait()
             worker.cancel()
             with self.assertRaises(asyncio.CancelledError):

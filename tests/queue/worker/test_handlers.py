@@ -182,7 +182,7 @@ class AsyncHandlerTest(HandlerTest):
         async def handler(held):
             return function(held)
 
-        return asyncio.run(coroutines.work(handler, together=1, **options))
+        return asyncio.run(coroutines.work(handler, concurrency=1, **options))
 
     def test_task_that_never_started_is_refused(self):
         add("a")
@@ -203,7 +203,7 @@ class AsyncHandlerTest(HandlerTest):
                 running.put_nowait(asyncio.current_task())
                 await asyncio.sleep(TIMEOUT_SECONDS)
 
-            worker = asyncio.create_task(coroutines.work(handler, together=1))
+            worker = asyncio.create_task(coroutines.work(handler, concurrency=1))
             (await running.get()).cancel()  # asyncio.run() cancels them in any order
             worker.cancel()
             await worker

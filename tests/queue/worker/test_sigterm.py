@@ -291,9 +291,9 @@ def stuck(held):
             self.assertEqual(self.end(process), (143, ["lost"] * slots))
             self.assertEqual(self.jobs("attempts"), [(0,)] * 2)
 
-    def test_program_for_an_earlier_release_is_still_killed(self):
+    def test_worker_without_grace_forever_or_concurrency_is_killed(self):
         add("a", "b")
-        for call in "work(handler)", "asyncio.run(coroutines.work(coroutine, together=2))":
+        for call in "work(handler)", "asyncio.run(coroutines.work(coroutine))":
             process = self.start(call, 1)
             process.terminate()
             self.assertEqual(self.end(process), (-signal.SIGTERM, []))
