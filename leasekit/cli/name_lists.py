@@ -2,11 +2,11 @@
 
 import codecs
 import io
-import os
 import re
 import sys
 from argparse import ArgumentParser
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final, cast
 
 from leasekit.cli.options import NameOptions
@@ -17,13 +17,6 @@ CHUNK_BYTES: Final = 64 * 1024
 MAX_LINE_LENGTH: Final = 4 * MAX_NAME_BYTES  # leaves room for quotes and padding
 MAX_NAMES: Final = 2_000_000  # and as many empty records
 MAX_LIST_LENGTH: Final = 250_000_000  # characters
-BYTE_ORDER_MARKS: Final = {
-    codecs.BOM_UTF8: "utf-8-sig",
-    codecs.BOM_UTF32_LE: "utf-32",  # before UTF-16, whose mark is a prefix of this one
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
 # A byte order mark (concatenated files have several), a zero-width space, and the DOS end of file.
 INVISIBLE: Final = "\ufeff\u200b\x1a"
 QUOTED_CELL: Final = re.compile(r'"((?:[^"]|"")*)"')
@@ -73,7 +66,7 @@ def parse_with_stdin_option[Options: NameListOptions](
         help="read one name per line from standard input, as `leases add` does; an empty list "
         "selects nothing",
     )
-    # On its own, -0 is a name, as it was for earlier releases.
+    # Without --stdin, -0 is a job's name, as -1 is.
     parse_with_null_option(parser, argv, options, has_short_form="--stdin" in argv)
     if options.stdin and options.names:
         parser.error("--stdin cannot be combined with NAME")
@@ -89,56 +82,50 @@ def read_names(options: NameListOptions) -> list[str]:
     if sys.stdin.isatty() and not options.null:
         end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
         options.note(f"enter one name per line; {end_of_input} ends the list")
-    read = read_exact if options.null else read_lines
+    stream = cast(io.BufferedIOBase, sys.stdin.buffer)
     with allow_suspension():
-        return read(cast(io.BufferedIOBase, sys.stdin.buffer), sys.stdin.encoding)
+        return read_exact(stream, sys.stdin.encoding) if options.null else read_lines(stream)
 
 
 def read_exact(stream: io.BufferedIOBase, encoding: str) -> list[str]:
     """Return NUL-separated names unchanged. Raise ValueError if the list is too long."""
-    chunks = _decode(stream, stream.read1(CHUNK_BYTES), encoding)
-    return [name for name in _split(chunks, "\0") if name]
+    return [name for name in _split(_decode(stream, encoding), "\0") if name]
 
 
-def read_lines(stream: io.BufferedIOBase, encoding: str) -> list[str]:
-    """Return one name for each non-blank line, without padding or CSV quoting.
+def read_lines(stream: io.BufferedIOBase) -> list[str]:
+    """Return one name for each non-blank line of UTF-8, without padding or CSV quoting.
 
-    A byte order mark overrides `encoding`. Raise ValueError with the number of an invalid line.
+    Raise ValueError with the number of an invalid line.
     """
-    start = stream.readline(CHUNK_BYTES)
-    # On Windows, editors save UTF-8 without a mark, while pipes default to a legacy code page.
-    preferred = "utf-8" if os.name == "nt" or encoding == "ascii" else encoding
-    for mark, marked_encoding in BYTE_ORDER_MARKS.items():
-        if start.startswith(mark):
-            preferred = encoding = marked_encoding
-            break
+    # `_trim` drops a byte order mark. A stream in "utf-8-sig" would also drop a truncated one.
+    chunks = _decode(stream, "utf-8")
     newlines = io.IncrementalNewlineDecoder(None, translate=True)
     lines = list[str]()
     try:
-        for line in _split(map(newlines.decode, _decode(stream, start, preferred)), "\n"):
-            if UNDECODED_BYTE.search(line):
-                line = line.encode(preferred, "surrogateescape").decode(encoding)
-            if "\0" in line:
-                advice = "use -0 for NUL-separated names, or save the list as UTF-8"
-                raise ValueError(f"found a NUL character; {advice}")
+        for line in _split(map(newlines.decode, chunks), "\n"):
             lines.append(_trim(line))
+            _check_encoding(line)
     except _ListTooLong:
         raise
-    except UnicodeError:
-        problem = f"invalid {encoding} text; save the list as UTF-8"
-        raise ValueError(f"line {len(lines) + 1}: {problem}") from None
     except ValueError as error:
-        raise ValueError(f"line {len(lines) + 1}: {error}") from None
+        raise ValueError(f"line {len(lines)}: {error}") from None
     return list(_names(_without_empty_columns(lines)))
 
 
-def _decode(stream: io.BufferedIOBase, chunk: bytes, encoding: str) -> Iterator[str]:
-    """Decode `chunk`, and then the rest of the stream."""
-    decoder = codecs.getincrementaldecoder(encoding)("surrogateescape")
-    while chunk:
-        yield decoder.decode(chunk)
-        chunk = stream.read1(CHUNK_BYTES)
-    yield decoder.decode(b"", final=True)
+def _check_encoding(line: str) -> None:
+    if UNDECODED_BYTE.search(line):
+        raise ValueError("the list's encoding is not UTF-8; save it as UTF-8")
+    if "\0" in line:
+        raise ValueError(
+            "found a NUL character, so the list's encoding may be UTF-16; save it as UTF-8, "
+            "or use -0 for NUL-separated names"
+        )
+
+
+def _decode(stream: io.BufferedIOBase, encoding: str) -> Iterator[str]:
+    """Yield the stream's text as it arrives, with a surrogate for each invalid byte."""
+    chunks = iter(partial(stream.read1, CHUNK_BYTES), b"")
+    return codecs.iterdecode(chunks, encoding, "surrogateescape")
 
 
 def _split(chunks: Iterable[str], separator: str) -> Iterator[str]:
@@ -158,6 +145,7 @@ def _split(chunks: Iterable[str], separator: str) -> Iterator[str]:
             )
         yield from records
         if len(incomplete) > MAX_LINE_LENGTH:
+            yield incomplete  # the reader may find the cause, such as the wrong separator
             check_length(incomplete)
     yield incomplete
 

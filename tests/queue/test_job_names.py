@@ -8,6 +8,7 @@ import subprocess
 import sys
 import unittest
 from contextlib import closing
+from functools import partial
 from unittest import mock
 
 from leasekit import add
@@ -20,6 +21,7 @@ from tests.support.slow import slow
 NAMES = ["report/1", "café, 报告", 'a 5" disk']
 PLAIN_LIST = "\n".join(NAMES) + "\n"
 CSV_LIST = 'report/1\n"café, 报告"\n"a 5"" disk"\n'
+read_exact_utf8 = partial(read_exact, encoding="utf-8")
 posix_only = unittest.skipUnless(os.name == "posix", "`leases work` requires POSIX")
 
 
@@ -36,10 +38,9 @@ class UnevenPipe(io.BytesIO):
 class GeneratedListTest(unittest.TestCase):
     """Any list survives each encoding and separator in docs/reference/input.md."""
 
-    # In UTF-16, UTF-32 or Shift JIS, some of these contain the byte of LF, CR or a backslash.
+    # Some of these end a line for `splitlines`, or contain a backslash's byte in Shift JIS.
     CHARACTERS = "ab/-, ;\"'\\\t\x0b\x85\xa0é\u010a\u0a0d\u0d0a\u2028\ufeff表上\U0001f600"
-    UNMARKED = "utf-8", "cp1252", "shift_jis", "gbk"
-    MARKED = "utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"
+    LOCALE_ENCODINGS = "utf-8", "cp1252", "shift_jis", "gbk"
 
     def setUp(self):
         self.random = random.Random(152)
@@ -54,18 +55,14 @@ class GeneratedListTest(unittest.TestCase):
         return cell + self.random.choice(["", " "]) + self.random.choice(["\n", "\r\n", "\r"])
 
     def test_lines_give_the_same_names(self):
-        formats = [("\ufeff", each, "cp1252") for each in self.MARKED]
-        # Windows tries UTF-8 first, and some text in another encoding is also valid in that one.
-        unmarked = self.UNMARKED[:1] if os.name == "nt" else self.UNMARKED
-        formats += [("", each, each) for each in unmarked]
-        for mark, encoding, locale_encoding in formats * 40:
+        for mark in ("", "\ufeff") * 100:
             # Padding, quotes and delimiters are significant only inside a name.
-            names = [f"<{each}>" for each in self.generate_names(encoding, self.CHARACTERS)]
-            data = (mark + "".join(map(self.format_line, names))).encode(encoding)
-            self.assertEqual(read_lines(UnevenPipe(data), locale_encoding), names, data)
+            names = [f"<{each}>" for each in self.generate_names("utf-8", self.CHARACTERS)]
+            data = (mark + "".join(map(self.format_line, names))).encode()
+            self.assertEqual(read_lines(UnevenPipe(data)), names, data)
 
     def test_null_separated_list_gives_the_same_names(self):
-        for encoding in self.UNMARKED * 40:
+        for encoding in self.LOCALE_ENCODINGS * 40:
             names = self.generate_names(encoding, self.CHARACTERS + "\r\n")
             data = ("\0".join(names) + self.random.choice(["", "\0"])).encode(encoding)
             self.assertEqual(read_exact(UnevenPipe(data), encoding), names, data)
@@ -82,7 +79,7 @@ class NameListTest(QueueCommandTestCase):
     def names(self):
         return [name for name, *_ in self.jobs()]
 
-    def test_encodings_line_endings_and_csv_quoting_give_the_same_names(self):
+    def test_byte_order_mark_line_endings_and_csv_quoting_give_the_same_names(self):
         endings = (
             "\n",
             "\r\n",
@@ -98,35 +95,38 @@ class NameListTest(QueueCommandTestCase):
             text.replace("\n", ending) for text in (PLAIN_LIST, CSV_LIST) for ending in endings
         ]
         texts += [PLAIN_LIST.rstrip(), PLAIN_LIST + "\x1a", "sep=,\n" + CSV_LIST + '""\n']
-        encodings = "utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"
         for text in texts:
-            with_bom = [f"\ufeff{text}".encode(encoding) for encoding in encodings]
-            for data in text.encode(), *with_bom:
+            for data in text.encode(), text.encode("utf-8-sig"):
                 for stream in io.BytesIO, OneBytePipe:
-                    self.assertEqual(read_lines(stream(data), "utf-8"), NAMES, data)
+                    self.assertEqual(read_lines(stream(data)), NAMES, data)
 
     @slow
-    def test_the_command_reads_a_list_from_powershell(self):
-        self.assertEqual(
-            self.add_bytes(PLAIN_LIST.replace("\n", " \r\n").encode("utf-16")), (0, "")
-        )
-        self.assertEqual(self.names(), NAMES)
+    def test_list_in_another_encoding_adds_nothing(self) -> None:
+        for encoding in "utf-16", "utf-16-le", "utf-16-be", "utf-32", "gbk":
+            status, errors = self.add_bytes(PLAIN_LIST.encode(encoding))
+            self.assertEqual((status, self.db.exists()), (2, False), encoding)
+            self.assertRegex(errors, "encoding.*save it as UTF-8")
 
-    def test_list_without_a_byte_order_mark_uses_the_locale(self):
-        self.assertEqual(read_lines(io.BytesIO(b"caf\xe9"), "cp1252"), ["café"])
-        self.assertEqual(read_lines(io.BytesIO("café".encode()), "ascii"), ["café"])
+    @slow
+    def test_list_is_utf8_in_every_locale(self) -> None:
+        self.environment["PYTHONIOENCODING"] = "cp1252"
+        self.assertEqual(self.add_bytes(PLAIN_LIST.encode()), (0, ""))
+        self.assertEqual(self.names(), NAMES)
 
     def test_punctuation_in_names_is_kept(self):
         names = ["a,", "b,c", '"d" and "e"', "#f", "g\u2028h", "i;"]
-        self.assertEqual(read_lines(io.BytesIO("\n".join(names).encode()), "utf-8"), names)
+        self.assertEqual(read_lines(io.BytesIO("\n".join(names).encode())), names)
 
     def test_errors_name_the_line_and_the_remedy(self):
         for data, expected in (
             (b"a\n\ncaf\xe9\n", "line 3: .*UTF-8"),
-            (b"a\0b\0", "line 1: .*-0"),
+            (b"a\nb\xc3", "line 2: .*encoding.*UTF-8"),
+            (b"\xef\xbb", "line 1: .*encoding.*UTF-8"),
+            (b"a\0b\0", "line 1: .*encoding.*UTF-8.*-0"),
+            (b"a\0" * 100_000, "line 1: .*encoding.*UTF-8.*-0"),
             (b"a\r\n" + b"x" * 16385, "line 2: .*16384"),
         ):
-            self.assertRaisesRegex(ValueError, expected, read_lines, io.BytesIO(data), "utf-8")
+            self.assertRaisesRegex(ValueError, expected, read_lines, io.BytesIO(data))
 
     @slow
     def test_null_separated_names_are_exact(self):
@@ -155,19 +155,19 @@ class NameListTest(QueueCommandTestCase):
         self.assertEqual(self.run_in_process("add", stdin_text="é" * 8192 + " \r\n"), (0, "", ""))
 
     def test_oversized_name_is_not_read_to_its_end(self):
-        for read in read_lines, read_exact:
+        for read in read_lines, read_exact_utf8:
             stream = io.BytesIO(b"x" * 2_000_000)
-            self.assertRaisesRegex(ValueError, "16384", read, stream, "utf-8")
+            self.assertRaisesRegex(ValueError, "16384", read, stream)
             self.assertLess(stream.tell(), 200_000)
 
     def test_oversized_list_is_not_read_to_its_end(self):
         limits = mock.patch.multiple(name_lists, MAX_NAMES=1000, MAX_LIST_LENGTH=100_000)
-        for read, end in (read_lines, b"\n"), (read_exact, b"\0"):
+        for read, end in (read_lines, b"\n"), (read_exact_utf8, b"\0"):
             with limits:
-                self.assertEqual(len(read(io.BytesIO((b"y" + end) * 1000), "utf-8")), 1000)
+                self.assertEqual(len(read(io.BytesIO((b"y" + end) * 1000))), 1000)
                 for name, count in (b"y", 1001), (b"y", 10**6), (b"", 10**6), (b"y" * 2000, 999):
                     stream = io.BytesIO((name + end) * count)
-                    self.assertRaisesRegex(ValueError, "1,000 names", read, stream, "utf-8")
+                    self.assertRaisesRegex(ValueError, "1,000 names", read, stream)
                     self.assertLess(stream.tell(), 200_000)
 
 
