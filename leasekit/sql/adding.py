@@ -1,6 +1,5 @@
 """Add jobs in the application's transaction, with the statements that `leasekit.add` uses."""
 
-import os
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
@@ -54,7 +53,7 @@ async def add(
         for start in range(0, len(names), MAX_PIECE_NAMES):
             piece = [(name, 0) for name in names[start : start + MAX_PIECE_NAMES]]
             rows = await _bind_piece(adapter, piece, options, prefix, None)(sql.LIST_DIFFERING_JOBS)
-            refuse_conflicts(options, (_decode(row) for row in rows if row[1] is not None))
+            refuse_conflicts(options, (row for row in rows if row[1] is not None))
     await adapter.execute(f"SAVEPOINT {SAVEPOINT}", {})
     try:
         count = await _add_names(adapter, names, options, prefix)
@@ -140,16 +139,11 @@ async def _add_piece(
             count += len(await run(f"{insert} RETURNING 1"))
             try:
                 if count < len(jobs):
-                    refuse_conflicts(options, map(_decode, await run(sql.LIST_DIFFERING_JOBS)))
+                    refuse_conflicts(options, await run(sql.LIST_DIFFERING_JOBS))
             except TransactionConflict:  # a job was just forgotten, unless the queue was migrated
                 check_version((await run("SELECT max(version) FROM {schema}leases_schema"))[0][0])
                 raise
             return count
-
-
-def _decode(row: Row) -> Row:
-    """Decode the bytes that psycopg returns if the client's encoding is SQL_ASCII."""
-    return tuple(os.fsdecode(value) if isinstance(value, bytes) else value for value in row)
 
 
 async def _lock_sqlite_queue(adapter: Adapter) -> str:
@@ -169,7 +163,7 @@ async def _lock_sqlite_queue(adapter: Adapter) -> str:
 
 async def _find_server_queue(adapter: Adapter, schema: str | None) -> str:
     """Return the prefix of the queue's tables, without an error that would end the transaction."""
-    is_visible: dict[str, bool] = dict(map(_decode, await adapter.execute(LIST_SCHEMAS, {})))
+    is_visible: dict[str, bool] = dict(await adapter.execute(LIST_SCHEMAS, {}))
     if schema is None and any(is_visible.values()):
         return ""
     if schema is not None and schema in is_visible:

@@ -1,6 +1,5 @@
 """Find the PostgreSQL backends that can have the lock on a fence, after a wait has timed out."""
 
-import os
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
@@ -23,9 +22,9 @@ class Writer(NamedTuple):
     address: str | None
 
     def __str__(self) -> str:
-        details = [os.fsdecode(each) for each in (self.state, self.address) if each]
+        details = [each for each in (self.state, self.address) if each]
         if self.application:
-            details.append(repr(os.fsdecode(self.application)))
+            details.append(repr(self.application))
         name = f"backend {self.pid}" if self.pid else "a prepared transaction"
         return f"{name} ({', '.join(details)})" if details else name
 

@@ -31,7 +31,7 @@ WARNING: Final = (
 
 def protect_file(gate: WriteGate, file: str, settings: Sequence[Any]) -> None:
     """Make a SQLite transaction durable, given the last columns of LOCK_FENCE."""
-    synchronous, journal_mode = settings[0], os.fsdecode(settings[1])
+    synchronous, journal_mode = settings[0], settings[1]
     if synchronous == OFF:
         warn_once(WARNING, file, "PRAGMA synchronous = OFF")
     elif journal_mode in ("off", "memory"):
@@ -62,7 +62,7 @@ def protect_server(gate: WriteGate, driver: Any, settings: Sequence[Any]) -> Non
     """Watch a PostgreSQL transaction, given the last columns of LOCK_FENCE."""
     database, has_fsync, has_standbys, *_ = settings
     if not has_fsync:
-        warn_once(WARNING, os.fsdecode(database), "fsync = off")
+        warn_once(WARNING, database, "fsync = off")
     if has_standbys:
         if driver not in _listeners:
             _listeners[driver] = _WarningListener(driver)

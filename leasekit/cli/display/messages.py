@@ -13,12 +13,11 @@ from leasekit.util.text import escape_unprintable
 
 def print_message(text: str) -> None:
     """Write one line to standard error, with passwords hidden and control characters escaped."""
-    if sys.stderr is None:  # closed at startup, so descriptor 2 may now belong to another file
+    if sys.__stderr__ is None:  # closed at startup, so descriptor 2 may now belong to another file
         return
     # A misplaced database URL can be taken for a name.
     text = escape_unprintable(redact_message(text))
-    encoding = getattr(sys.stderr, "encoding", None) or "utf-8"  # a caller can replace the stream
-    line = f"leases: {text}\n".encode(encoding, "backslashreplace")
+    line = f"leases: {text}\n".encode(sys.__stderr__.encoding, "backslashreplace")
     with suppress(OSError):  # the terminal may be gone
         os.write(2, line)
 

@@ -2,7 +2,7 @@
 
 import sqlite3
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import LIBPQ_IN_ERROR, Dialect, Parameters, Row
@@ -59,7 +59,7 @@ class Adapter(ABC):
 
     @abstractmethod
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
-        """Run a statement from `leasekit.sql.statements`, and return its rows, if any."""
+        """Run a statement from `leasekit.sql.statements`, and return `decode_rows` of its rows."""
 
     async def execute_all(
         self, templates: Sequence[str], parameters: Parameters
@@ -112,6 +112,16 @@ class Adapter(ABC):
             with suppress_errors(Exception):
                 await self.abort()
             raise
+
+
+def decode_rows(rows: Iterable[Iterable[object]]) -> list[Row]:
+    """Return tuples with text in place of bytes, which psycopg returns under SQL_ASCII."""
+    return [tuple(decode_text(v) if isinstance(v, bytes) else v for v in row) for row in rows]
+
+
+def decode_text(data: bytes) -> str:
+    """Decode UTF-8 without losing a byte, because a database's path can be in any encoding."""
+    return data.decode(errors="surrogateescape")
 
 
 def describe_libpq(connection: Any) -> DriverConnection:

@@ -9,6 +9,7 @@ from leasekit.sql.adapters.base import (
     Adapter,
     DriverConnection,
     TransactionWatch,
+    decode_rows,
     describe_sqlite,
 )
 
@@ -25,7 +26,7 @@ class AiosqliteAdapter(Adapter):
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         """Run a statement."""
         statement = template.format_map(COLON_PARAMETERS)
-        return list(map(tuple, await self._connection.execute_fetchall(statement, parameters)))
+        return decode_rows(await self._connection.execute_fetchall(statement, parameters))
 
     async def describe_connection(self) -> DriverConnection:
         """Describe the connection."""

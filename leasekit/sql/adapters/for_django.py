@@ -12,6 +12,7 @@ from leasekit.sql.adapters.base import (
     Adapter,
     DriverConnection,
     TransactionWatch,
+    decode_rows,
     describe_libpq,
     describe_sqlite,
     watch_sqlite,
@@ -29,7 +30,7 @@ class DjangoAdapter(Adapter):
         """Run a statement."""
         with self._connection.cursor() as cursor:
             cursor.execute(template.format_map(PERCENT_PARAMETERS), parameters or None)
-            return cursor.fetchall() if cursor.description else []
+            return decode_rows(cursor.fetchall()) if cursor.description else []
 
     async def describe_connection(self) -> DriverConnection:
         """Describe the driver's connection."""

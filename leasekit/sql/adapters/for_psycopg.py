@@ -19,6 +19,7 @@ from leasekit.sql.adapters.base import (
     Adapter,
     DriverConnection,
     TransactionWatch,
+    decode_rows,
     describe_libpq,
 )
 
@@ -62,7 +63,7 @@ class PsycopgAdapter(_BasePsycopgAdapter["psycopg.Connection[Any]"]):
         with psycopg.ClientCursor(self._connection, row_factory=tuple_row) as cursor:
             cursor.execute(";".join(templates).format_map(PERCENT_PARAMETERS), parameters)
             for _ in templates:
-                results.append(cursor.fetchall() if cursor.description else [])
+                results.append(decode_rows(cursor.fetchall()) if cursor.description else [])
                 cursor.nextset()
         return results
 
@@ -108,7 +109,7 @@ class AsyncPsycopgAdapter(_BasePsycopgAdapter["psycopg.AsyncConnection[Any]"]):
         async with psycopg.AsyncClientCursor(self._connection, row_factory=tuple_row) as cursor:
             await cursor.execute(";".join(templates).format_map(PERCENT_PARAMETERS), parameters)
             for _ in templates:
-                results.append(await cursor.fetchall() if cursor.description else [])
+                results.append(decode_rows(await cursor.fetchall()) if cursor.description else [])
                 cursor.nextset()
         return results
 

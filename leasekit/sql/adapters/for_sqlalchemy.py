@@ -12,6 +12,7 @@ from leasekit.sql.adapters.base import (
     Adapter,
     DriverConnection,
     TransactionWatch,
+    decode_rows,
     describe_libpq,
     describe_sqlite,
 )
@@ -47,7 +48,7 @@ class SQLAlchemyAdapter(Adapter):
         def execute() -> list[Row]:
             statement = text(template.format_map(COLON_PARAMETERS))
             result = self._connection().execute(statement, parameters)
-            return [tuple(row) for row in result] if result.returns_rows else []
+            return decode_rows(result) if result.returns_rows else []
 
         return await self._call(execute)
 

@@ -10,6 +10,8 @@ from leasekit.sql.adapters.base import (
     Adapter,
     DriverConnection,
     TransactionWatch,
+    decode_rows,
+    decode_text,
     describe_sqlite,
     watch_sqlite,
 )
@@ -21,18 +23,19 @@ class SQLiteAdapter(Adapter):
     def __init__(self, connection: sqlite3.Connection) -> None:
         super().__init__("sqlite", connection)
         self._connection = connection
-        # Since Python 3.12. With False, a transaction is always open. With True, the connection's
-        # `commit` and `rollback` methods do nothing.
-        self._autocommit: object = getattr(connection, "autocommit", None)
+        # With False, a transaction is always open. With True, `commit` and `rollback` do nothing.
+        self._autocommit = connection.autocommit
 
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         """Run a statement, and return plain tuples whatever the connection's factories are."""
         text_factory = self._connection.text_factory
-        self._connection.text_factory = _decode
+        self._connection.text_factory = decode_text
         try:
             with closing(self._connection.cursor()) as cursor:
                 cursor.row_factory = None
-                return cursor.execute(template.format_map(COLON_PARAMETERS), parameters).fetchall()
+                return decode_rows(
+                    cursor.execute(template.format_map(COLON_PARAMETERS), parameters)
+                )
         finally:
             self._connection.text_factory = text_factory
 
@@ -71,7 +74,3 @@ class SQLiteAdapter(Adapter):
             self._connection.rollback()
         elif self._connection.in_transaction:
             self._connection.execute("ROLLBACK")
-
-
-def _decode(data: bytes) -> str:
-    return data.decode(errors="surrogateescape")  # the database's path need not be valid UTF-8
