@@ -20,14 +20,25 @@ from unittest import SkipTest
 
 import leases
 from leases import OutcomeUnknown
-from run_experiment import JsonObject, reject_duplicate_keys
+from run_experiment import JsonObject
 
 MAX_LINE_BYTES = 2**26
 MAX_QUOTED_CHARACTERS = 300
 RETRY_DELAY_SECONDS = 0.01
 RECENT_EXCHANGES: deque[tuple[int, bytes, bytes]] = deque(maxlen=6)  # (PID, request, response)
-DECODER = json.JSONDecoder(object_pairs_hook=reject_duplicate_keys)
 PROTOCOLS = {"leases": leases.Leases, "sink": leases.Sink}
+
+
+def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> JsonObject:
+    members: JsonObject = {}
+    for key, value in pairs:
+        if key in members:
+            raise ValueError(f"duplicate key {json.dumps(key):.60}")
+        members[key] = value
+    return members
+
+
+DECODER = json.JSONDecoder(object_pairs_hook=_reject_duplicate_keys)
 
 
 class ProtocolError(RuntimeError):

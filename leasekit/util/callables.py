@@ -1,10 +1,9 @@
 """Validate and inspect the functions that users pass as handlers and effects."""
 
-import functools
 import inspect
 import threading
 from collections.abc import Mapping
-from functools import partial
+from functools import Placeholder, partial
 from types import (
     BuiltinMethodType,
     FunctionType,
@@ -12,11 +11,9 @@ from types import (
     MemberDescriptorType,
     MethodType,
 )
-from typing import Any, Final
+from typing import Any
 
 from leases import suppress_errors
-
-_PLACEHOLDER: Final = getattr(functools, "Placeholder", object())  # new in Python 3.14
 
 
 def check_function(argument: str, function: object) -> None:
@@ -50,7 +47,7 @@ def may_take_one_argument(function: Any) -> bool:
         if kind is MethodType:
             count, function = count + 1, function.__func__
         elif kind is partial:
-            count += sum(each is not _PLACEHOLDER for each in function.args)
+            count += sum(each is not Placeholder for each in function.args)
             keywords.update(function.keywords)
             function = function.func
         else:

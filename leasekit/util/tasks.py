@@ -16,7 +16,7 @@ async def wait_despite_cancellation[Result](
     cancellation = None
     while not future.done():
         try:
-            # Not shield(): since Python 3.14 it logs any exception raised after a cancellation.
+            # Not shield(): it logs any exception raised after a cancellation.
             await asyncio.wait([future])
         except asyncio.CancelledError as error:
             cancellation = cancellation or error

@@ -15,8 +15,6 @@ _all_signals: Final = cache(signal.valid_signals)  # as slow as starting a threa
 class Wakeup:
     """A flag that any thread can set, and that one thread waits for and clears.
 
-    Two standard classes are unsuitable. Before Python 3.13, `SimpleQueue.get` can ignore its
-    timeout and block until the next item if the thread is paused until the timeout has passed.
     `threading.Event` can keep its internal lock after a Ctrl-C, which would block the setters.
     """
 

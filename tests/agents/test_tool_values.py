@@ -252,8 +252,7 @@ class ArgumentTest(ValueTestCase):
         with self.hold() as held:
             tool = held.tool(once_per=[])(upload)
             self.assertTrue(is_freed(tool, asyncio.run))
-            # In Python 3.12.1 and 3.13.0, no coroutine that is closed before it starts does so.
-            self.assertEqual(is_freed(tool, close), is_freed(upload, close))
+            self.assertTrue(is_freed(tool, close))
 
 
 class ReleaseTest(EffectTestCase):
@@ -489,7 +488,6 @@ class ResultTest(ValueTestCase):
                     held.tool(once_per=[], check=lambda _: Charge(1))(pay)(), Charge(1)
                 )
 
-    @unittest.skipUnless(sys.version_info >= (3, 14), "it requires deferred annotations")
     def test_annotation_can_name_a_missing_type_or_a_later_class(self):
         with self.hold() as held:
 

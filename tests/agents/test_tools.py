@@ -1,7 +1,6 @@
 """A tool takes effect once for each step, and a caller cannot swallow what it decides."""
 
 import asyncio
-import builtins
 import copy
 import functools
 import inspect
@@ -270,6 +269,7 @@ class DecisionTest(ToolTestCase):
                 self.mailer(held, OSError(), repeat=True)("ada")
             self.mailer(held, check=lambda key: 1 / 0)("ada")
 
+        group = ExceptionGroup("tasks", [GiveUp()])
         cases = {
             "wrapped retry": (using(wrap_retry), "Retry", "waiting"),
             "failed check": (fail_check, "ZeroDivisionError", "waiting"),
@@ -281,9 +281,12 @@ class DecisionTest(ToolTestCase):
             "exit": (using(SystemExit(1)), "RuntimeError", "waiting"),
             "no result": (using(object), "EffectResultUnavailable", "given up"),
             "lost": (lose_lease, "Cancelled", "cancelled"),
+            "group": (
+                using(group, repeat=True),
+                "GiveUp",
+                "given up",
+            ),
         }
-        if group := getattr(builtins, "ExceptionGroup", None):
-            cases["group"] = using(group("tasks", [GiveUp()]), repeat=True), "GiveUp", "given up"
         apology = mock.Mock(return_value=None)
 
         def handler(held):

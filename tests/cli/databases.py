@@ -47,7 +47,9 @@ class DatabaseTestCase(CommandTest):
         class FailingConnection(sqlite3.Connection):
             def execute(self, statement, *parameters):
                 if statement.endswith(ending):
-                    raise sqlite3.OperationalError("disk I/O error")
+                    error = sqlite3.OperationalError("disk I/O error")
+                    error.sqlite_errorcode = sqlite3.SQLITE_IOERR_READ
+                    raise error
                 return super().execute(statement, *parameters)
 
         with mock.patch("sqlite3.connect", partial(sqlite3.connect, factory=FailingConnection)):

@@ -45,7 +45,7 @@ class InterruptTest(DatabaseTest):
             frame.f_trace_opcodes = True
             if event != "call" and frame.f_code.co_code[frame.f_lasti] in UNINTERRUPTIBLE:
                 return trace
-            if event != "return" and next(steps) == step:  # 3.12.1 emits no opcode events
+            if event != "return" and next(steps) == step:
                 raise KeyboardInterrupt
             return trace
 

@@ -21,7 +21,6 @@ UPWARD_IMPORTS = (
     ("leasekit.holds.held", "leasekit.agents.tools.wrapper"),
     ("leasekit.holds.held", "leasekit.agents.replay.holder"),
 )
-NEWER_MODULES = ("annotationlib",)  # of the standard library, since Python 3.14
 
 
 @cache
@@ -49,9 +48,7 @@ def source_files(package):
 class ImportTest(unittest.TestCase):
     def assert_imports_only(self, path, *allowed):
         packages = {name.partition(".")[0] for name in imported_names(path)}
-        self.assertEqual(
-            packages - {*sys.stdlib_module_names, *NEWER_MODULES, *allowed}, set(), path
-        )
+        self.assertEqual(packages - {*sys.stdlib_module_names, *allowed}, set(), path)
 
     def assert_no_cycles(self, graph):
         self.assertTrue(any(graph.values()))

@@ -54,7 +54,7 @@ def _time_out_at_new_point(call, visited):
     places = []
 
     def profile(frame, event, function):
-        if event == "c_return" and function.__name__ == "__enter__":  # a limit of Python 3.14
+        if event == "c_return" and function.__name__ == "__enter__":  # a limit of Python
             return
         # A profile function's exception would bypass the `finally` clauses of a resumed frame.
         is_entry = event == "call" and not frame.f_code.co_flags & CAN_RESUME

@@ -7,7 +7,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-# `atexit` must not have the only reference to a fixture. Since Python 3.13, `multiprocessing`
+# `atexit` must not have the only reference to a fixture. `multiprocessing`
 # clears `atexit` in a forked child, which would then finalize the fixture that its parent uses.
 _stacks: list[ExitStack] = []
 

@@ -1,7 +1,7 @@
 """A coroutine function that runs code when it is called, and not only when it is awaited.
 
-`inspect.markcoroutinefunction` needs Python 3.12, and `functools.wraps` copies its mark to a
-synchronous decorator. This proxy shows a framework the code object of an `async def` instead.
+`functools.wraps` would copy the mark of `inspect.markcoroutinefunction` to a synchronous
+decorator. This proxy shows a framework the code object of an `async def` instead.
 """
 
 from collections.abc import Callable, Coroutine

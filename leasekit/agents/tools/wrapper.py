@@ -96,7 +96,6 @@ def _inspect(function: AnyFunction) -> tuple[inspect.Signature, dict[str, Any]]:
     """Return the signature and the annotations, even if those name types that do not exist."""
     signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
     return signature, get_annotations(function, format=Format.FORWARDREF)
-    return inspect.signature(function), getattr(function, "__annotations__", {})
 
 
 def _default_of(parameter: inspect.Parameter) -> object:

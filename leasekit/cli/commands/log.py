@@ -119,7 +119,7 @@ def _parse_since(text: str) -> float | datetime:
     with suppress(ArgumentTypeError):
         return parse_duration(text)
     try:
-        return datetime.fromisoformat(text.replace("Z", "+00:00"))  # Python 3.10 rejects the Z
+        return datetime.fromisoformat(text)
     except ValueError:
         examples = "90, 12h, 2d, 2026-12-02, '2026-12-02 14:30', 2026-12-02T14:30:00Z"
         raise ArgumentTypeError(f"invalid time {text!r} (examples: {examples})") from None

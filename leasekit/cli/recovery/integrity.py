@@ -16,18 +16,17 @@ from leases import LARGEST, MIN_MARGIN, LeasesError
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem
 MAX_EXAMPLE_LENGTH: Final = 120  # characters
 SINGLE_TABLE_CHECK_VERSION: Final = 3, 33
-# SQLite's messages for the failures that a file's content does not cause. A garbled schema can have
-# almost any other one, and `sqlite_errorcode` requires Python 3.11.
+# The failures that a file's content does not cause. A garbled schema can cause almost any other.
 STORAGE_ERRORS: Final = (
-    "access permission denied",
-    "attempt to write a readonly database",
-    "database is locked",
-    "database or disk is full",
-    "disk I/O error",
-    "large file support is disabled",
-    "locking protocol",
-    "string or blob too big",
-    "unable to open",
+    sqlite3.SQLITE_BUSY,
+    sqlite3.SQLITE_CANTOPEN,
+    sqlite3.SQLITE_FULL,
+    sqlite3.SQLITE_IOERR,
+    sqlite3.SQLITE_NOLFS,
+    sqlite3.SQLITE_PERM,
+    sqlite3.SQLITE_PROTOCOL,
+    sqlite3.SQLITE_READONLY,
+    sqlite3.SQLITE_TOOBIG,
 )
 
 _Rows = list[tuple[Any, ...]]
@@ -161,15 +160,19 @@ def lost_attempts(backend: Backend) -> list[tuple[str, int]]:
 
 def is_corruption(error: BaseException) -> bool:
     """Return whether an error from the sqlite3 module means that the file is corrupt."""
-    # SQLITE_CORRUPT and SQLITE_NOTADB raise DatabaseError itself, whereas locking, permission and
-    # I/O errors raise subclasses (`sqlite_errorcode` requires Python 3.11). UnicodeDecodeError is
-    # raised instead when SQLite's message quotes a garbled schema.
-    return type(error) in (sqlite3.DatabaseError, UnicodeDecodeError)
+    if isinstance(error, UnicodeDecodeError):  # SQLite's message quotes a garbled schema
+        return True
+    return _primary_code(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
 
 def is_storage_error(error: sqlite3.Error) -> bool:
     """Return whether an error says nothing about the content of the file."""
-    return str(error).startswith(STORAGE_ERRORS)
+    return _primary_code(error) in STORAGE_ERRORS
+
+
+def _primary_code(error: BaseException) -> int:
+    """Return the result code without its extension, or SQLITE_OK if SQLite reported no error."""
+    return getattr(error, "sqlite_errorcode", sqlite3.SQLITE_OK) & 0xFF
 
 
 def _check_snapshot(path: str, uri_parameters: str) -> CheckReport:

@@ -1,7 +1,6 @@
 """A handler that exceeds its limit does not keep the worker from running other jobs."""
 
 import asyncio
-import builtins
 import gc
 import os
 import signal
@@ -166,8 +165,7 @@ class LimitTest(QueueTestCase):
                 if held.name == "hang and exit":
                     sys.exit(0)
                 if held.name == "hang and wrap":
-                    group = getattr(builtins, "BaseExceptionGroup", BaseException)  # Python 3.11
-                    raise group("tasks", [interrupt]) from None
+                    raise BaseExceptionGroup("tasks", [interrupt]) from None
             self.hang(held)
             survivors.append(held.name)
 
@@ -189,7 +187,6 @@ class LimitTest(QueueTestCase):
         self.assertEqual(self.events("next"), [])
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
-    @unittest.skipUnless(sys.version_info >= (3, 11), "it requires Python 3.11")
     def test_ctrl_c_in_an_exception_group_still_stops_the_worker(self):
         def handler(held):
             try:
@@ -197,7 +194,7 @@ class LimitTest(QueueTestCase):
             except SystemExit as interrupt:
                 raise group("tasks", [interrupt, KeyboardInterrupt()]) from None
 
-        group = builtins.BaseExceptionGroup
+        group = BaseExceptionGroup
         add("hang")
         self.assertRaises(group, self.work_with_interrupts, handler)
 

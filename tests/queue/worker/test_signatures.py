@@ -3,7 +3,6 @@
 import functools
 import inspect
 import unittest
-import warnings
 from functools import partial, wraps
 from itertools import product
 from types import MethodType
@@ -35,16 +34,13 @@ BINDERS = [
     lambda function: partial(function, a=0),
     lambda function: partial(function, b=0),
     lambda function: type("Callable", (), {"__call__": function})(),
+    lambda function: partial(function, functools.Placeholder, 0),
 ]
-if hasattr(functools, "Placeholder"):
-    BINDERS.append(lambda function: partial(function, functools.Placeholder, 0))
 
 
 def can_call(function):
     try:
-        with warnings.catch_warnings():  # Python 3.13 warns about a partial that is a `__call__`
-            warnings.filterwarnings("ignore", "functools.partial", FutureWarning)
-            function("argument")
+        function("argument")
     except TypeError:
         return False
     return True
