@@ -41,7 +41,6 @@ subtrees:
       - file: docs/operations/monitoring
       - file: docs/operations/backup-and-restore
       - file: docs/operations/upgrade
-      - file: docs/operations/older-upgrades
       - file: docs/operations/platforms
   - caption: Concepts
     entries:
