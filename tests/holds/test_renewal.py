@@ -78,7 +78,7 @@ class RenewalThreadTest(RenewalTestCase):
             await all_renewed.wait()
 
         output = self.folder / "{name}.md"
-        asyncio.run(coroutines.work(handler, output=output, ttl=3, concurrency=8, attempts=1))
+        asyncio.run(coroutines.work(handler, output=output, ttl=3, attempts=1))
         self.assertEqual(observed, [(16, 2)])  # the other thread claims and completes jobs
 
     def test_worker_renews_again_after_being_idle(self):
