@@ -232,7 +232,7 @@ class ModelCall(StepCall):
     def note_failure(self, kind: str, message: str, *, state: Any, is_replay: bool) -> None:
         """Remember how the request has failed, in case a fallback or a parent agent reacts.
 
-        `state` is None, or a list with the packed reply. 0.22.0 replays only the message.
+        `state` is None, or a list with the packed reply.
         """
         refusal = Refusal({}, kind, storable_text(message, is_replayed=True), state)
         request = self.request

@@ -115,7 +115,7 @@ def encode(value: object) -> Encoded:
         text = _dump(_to_json(value, lambda leaf: leaf, _field_to_json))
     except (TypeError, ValueError) as error:
         raise_if_interrupt(error)
-        # 0.21.0 refused the value, so no stored digest constrains this.
+        # Stored digests depend on this form, so it must not change.
         text = _dump(_to_json(value, _to_plain, _to_plain))
         return Encoded(text, digest(text + exact), None, is_plain=False)
     is_plain = exact == text

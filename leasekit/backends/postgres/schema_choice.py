@@ -1,8 +1,7 @@
 """Choose the schema of the tables when the URL names none.
 
-The choice follows the server's search path. Releases before 0.17.0 ignored that path and always
-used `public`, so tables in `public` count even if the path does not reach them. Choosing another
-schema beside them would let two workers hold the same name.
+The choice follows the server's search path. Tables in `public` count even if the path does not
+reach them, because choosing another schema beside them would let two workers hold the same name.
 """
 
 from typing import Final, NamedTuple

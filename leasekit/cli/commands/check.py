@@ -29,8 +29,7 @@ HARD_LINK: Final = (
 )
 REBUILD_STEPS: Final = """
 To recover:
-  1. Stop all workers, including suspended ones. Upgrade any that run
-     versions 0.3.0 through 0.7.0.
+  1. Stop all workers, including suspended ones.
   2. Copy the readable rows to a new file; unreadable rows are lost:
        cd {directory}
        leases salvage --db {file} new.db
@@ -46,8 +45,7 @@ To recover:
 Work whose completion was lost can run again. See docs/operations/backup-and-restore.md."""
 RECONCILE_STEPS: Final = """
 To recover:
-  1. Stop all workers, including suspended ones. On SQLite, upgrade any that
-     run versions 0.3.0 through 0.7.0.
+  1. Stop all workers, including suspended ones.
   2. Raise the epochs, and check again:
        {reconcile} && {check}
   3. Make a new backup and restart the workers.

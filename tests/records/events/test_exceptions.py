@@ -1,7 +1,5 @@
 """The history keeps the cause and the traceback of a failure, without its secrets."""
 
-import builtins
-import unittest
 from contextlib import suppress
 
 from leasekit import GiveUp, NotPerformed, Retry, add, history, hold, status
@@ -43,10 +41,9 @@ class FailureTest(QueueTestCase):
         self.fail_job(lambda held: len(history()) > 1 or wrap(Retry(0)))
         self.assertIn("HTTP 503", history()[1].detail)
 
-    @unittest.skipUnless(hasattr(builtins, "ExceptionGroup"), "requires Python 3.11")
     def test_group_names_its_first_member(self):
         def handler(held):
-            raise builtins.ExceptionGroup("tasks", [OSError("HTTP 503"), KeyError()])
+            raise ExceptionGroup("tasks", [OSError("HTTP 503"), KeyError()])
 
         self.assertIn("HTTP 503", self.fail_job(handler).reason)
 
