@@ -34,6 +34,7 @@ class Dialect(dict[str, str]):
         {integer}, {text}, {serial}   column types
         {now}                         the database's time, in milliseconds
         {ascii_length}                a function that returns the length of ASCII text
+        {greatest}                    a function that returns the larger of two numbers
         {tables}                      a relation with the `name` of each existing table
         {can_write}                   whether this role may read, insert into and delete from `name`
         {can_create}                  whether this role may create tables
@@ -141,11 +142,11 @@ class Session(Protocol):
 
     @property
     def leases(self) -> Leases:
-        """The lease table. It accepts and returns times of this machine's `clock`."""
+        """The low-level lease table, for `reconcile`. Its times are those of the database."""
 
     @property
     def sink(self) -> Sink:
-        """The sink."""
+        """The low-level sink, for `reconcile`."""
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without taking a write lock."""
@@ -162,6 +163,18 @@ class Session(Protocol):
         This takes one round trip. After False, the caller continues with an ordinary transaction,
         which can find the change if the connection was lost. The parameter `sent_at` is the
         server's time at the call, or less.
+        """
+
+    def write_unsynced(self, template: str, parameters: Parameters) -> bool:
+        """Commit one repeatable statement, and return whether it has changed a row.
+
+        On SQLite, a power failure can undo it. On PostgreSQL, it takes one round trip.
+        """
+
+    def check_standbys(self) -> None:
+        """Commit an empty transaction if there are synchronous standbys, to fail if they are away.
+
+        A claim would then be stored without a reply, and its holder would take it for a takeover.
         """
 
     def transaction(self, *queries: Query) -> AbstractContextManager[Transaction]:

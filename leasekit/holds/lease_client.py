@@ -12,14 +12,14 @@ from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import EventKind, NewEvent
 from leasekit.records.leases import grants
 from leasekit.records.leases.rules import is_current, is_same_grant, loss_error
-from leases import Lease, LeaseLost, Leases, scoped, suppress_errors
+from leases import Lease, LeaseLost, scoped, suppress_errors
 
 
 class LeaseClient:
     """Makes the database calls for one lease, on the working thread and the renewal thread.
 
-    An expired lease is not necessarily lost. The client claims it again, and if the new epoch is
-    exactly one higher, no other worker held it in between.
+    An expired lease is not necessarily lost. The client claims it again with the next epoch,
+    unless another worker has held it in between.
 
     Attributes:
         lease: The current lease. Its epoch rises each time it is claimed again. Renewals extend
@@ -54,7 +54,7 @@ class LeaseClient:
     def confirm(self) -> None:
         """Verify the lease, and claim it again if it has expired. Raise LeaseLost if it is lost."""
         with self._reclaim_lock, self.usable_session() as session:
-            self._confirm(session.leases)
+            self._confirm(session)
 
     def confirm_while_running(self, session: Session) -> None:
         """Like `confirm`, for a thread that can outlive the work and has its own `session`.
@@ -65,7 +65,7 @@ class LeaseClient:
             self.cancellation.raise_if_cancelled()
             if self._is_stopped:
                 raise self.describe_end()
-            self._confirm(session.leases)
+            self._confirm(session)
 
     def new_event(self, kind: EventKind, detail: str) -> NewEvent:
         """Return an event of the attempt that holds this lease."""
@@ -90,69 +90,61 @@ class LeaseClient:
         finally:
             self._reclaim_lock.release()
 
-    def renew_or_reclaim(self, table: Leases) -> Lease | None:
-        """Extend the lease through the renewal thread's `table`. Raise LeaseLost if it is lost.
+    def renew_or_reclaim(self, session: Session) -> Lease | None:
+        """Extend the lease through the renewal thread's `session`. Raise LeaseLost if it is lost.
 
         Return None if `try_lock` fails, or if the work has completed the lease itself.
         """
         with self.try_lock() as is_locked:
             if not is_locked:
                 return None
-            if renewed := table.renew(self.lease, now=clock(), ttl=self.ttl_ms):
+            if renewed := grants.renew(session, self.lease, self.ttl_ms):
                 return renewed
-            row = table.get(self.lease.resource)
-            if row and is_same_grant(row, self.lease) and row.result is not None:
+            row, _ = grants.read_lease(session, self.lease.resource)
+            if is_same_grant(row, self.lease) and row.result is not None:
                 self._is_stopped = True
                 return None
-            self._confirm(table)
+            self._confirm(session)
             return self.lease
 
-    def _confirm(self, table: Leases) -> None:
+    def _confirm(self, session: Session) -> None:
         if self._is_confirming:
-            self._confirm_without_claiming(table)
+            self._confirm_without_claiming(session)
             return
         try:
             self._is_confirming = True
-            self._confirm_or_reclaim(table)
+            self.lease = self._confirm_or_reclaim(session, self.lease)
         finally:
             self._is_confirming = False
 
-    def _confirm_without_claiming(self, table: Leases) -> None:
+    def _confirm_without_claiming(self, session: Session) -> None:
         """Serve a signal handler that has interrupted `_confirm`.
 
         If either call claimed the lease again, the other could take that for a takeover.
         """
-        row = table.get(self.lease.resource)
-        if row is None or not is_current(row, self.lease) or row.deadline <= clock():
+        row, remaining_ms = grants.read_lease(session, self.lease.resource)
+        if not is_current(row, self.lease) or remaining_ms <= 0:
             raise RuntimeError(
                 f"cannot confirm the lease on {self.lease.resource!r} in a signal handler or a "
                 "finalizer: it has expired or changed during the interrupted call"
             )
 
-    def _confirm_or_reclaim(self, table: Leases) -> None:
-        lease = self.lease
-        while True:
-            # Read first. A blind claim could end the expired lease of a paused successor.
-            row = table.get(lease.resource)
-            if row is None or not is_current(row, lease):
+    def _confirm_or_reclaim(self, session: Session, lease: Lease) -> Lease:
+        while True:  # a takeover, or a delayed renewal of our own, can make the claim fail
+            asked_at = clock()
+            row, remaining_ms = grants.read_lease(session, lease.resource)
+            if not is_current(row, lease):
                 raise loss_error(lease, row)
-            now = clock()
-            if row.deadline > now:
-                self.lease = lease._replace(deadline=row.deadline)
-                return
-            # Do not seal the sink, because the work still writes with its initial epoch.
-            claimed = table.claim(lease.resource, lease.owner, now=now, ttl=self.ttl_ms)
-            if claimed and claimed.epoch == lease.epoch + 1:
-                self.lease = claimed
-                return
-            if claimed:  # another worker held the lease between the read and the claim
-                table.release(claimed, now=now)
-            # Read again: a delayed renewal of our own can also make the claim fail.
+            if remaining_ms > 0:
+                return lease._replace(deadline=asked_at + remaining_ms)
+            if claimed := grants.reclaim(session, [lease], self.ttl_ms):
+                return claimed[0]
 
     def describe_loss(self) -> LeaseLost:
         """Read the latest epoch, and return the exception that reports the lease as lost."""
         with self.usable_session() as session:
-            return loss_error(self.lease, session.leases.get(self.lease.resource))
+            row, _ = grants.read_lease(session, self.lease.resource)
+        return loss_error(self.lease, row)
 
     def abandon(self, reason: Exception) -> None:
         """Stop renewing a lease that cannot be kept, and cancel the work."""

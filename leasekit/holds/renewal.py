@@ -224,7 +224,7 @@ class RenewalScheduler:
 
     def _renew_individually(self, renewal: _Renewal) -> None:
         try:
-            lease = renewal.client.renew_or_reclaim(self._session.open().leases)
+            lease = renewal.client.renew_or_reclaim(self._session.open())
         except RENEWAL_ERRORS as error:
             renewal.record_failure(error)
             return

@@ -29,7 +29,7 @@ from leasekit.backends.sqlite.backend import SQLiteBackend, SQLiteSession, SQLit
 from leasekit.holds.lease_client import LeaseClient
 from leasekit.records.leases import grants, statements
 from leasekit.records.steps import intents
-from leases import FencedSink, LeaseTable
+from leases import FencedSink
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
 
@@ -114,7 +114,7 @@ class RetryTest(HoldTestCase):
         manager.sleep = mock.Mock(side_effect=InterruptedError)
         with manager as held:
             held.output.write_text("finished")
-            with fail_twice(LeaseTable, "get"):
+            with fail_twice(grants, "read_lease"):
                 manager.finish()
         self.assertEqual(self.file.read_text(), "finished")
 
@@ -193,7 +193,7 @@ class RetryTest(HoldTestCase):
 
     @slow
     def test_worker_requeues_its_job_after_waiting_one_second_for_the_output_file(self):
-        for owner, name in (grants, "claim"), (LeaseTable, "get"):
+        for owner, name in (grants, "claim"), (grants, "read_lease"):
             method = getattr(owner, name)
             outage_end = self.time.now + 1.5
 

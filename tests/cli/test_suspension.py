@@ -24,8 +24,8 @@ def pause_then_check(database):
 leases._Database._check_file = pause_then_check"""
 # Every renewal is refused, as after a long pause, so the lease expires and is claimed again.
 REFUSE_RENEWALS: Final = """
-from leasekit.backends.sqlite import backend as sqlite
-sqlite._SessionLeaseTable.renew = lambda *_, **__: None"""
+from leasekit.records.leases import grants
+grants.renew = lambda *_: None"""
 # Creates a marker file when `leases` waits for a lease or for the database.
 REPORT_WAITING: Final = """
 import pathlib

@@ -13,7 +13,7 @@ from functools import partial
 from unittest import mock
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.records.leases import grants
+from leasekit.records.leases import grants, rules
 from leasekit.records.steps import intents
 from leases import FencedSink, LeaseTable, reconcile
 from tests.support.forks import error_in_forked_child
@@ -104,7 +104,7 @@ class CompletionTest(HoldTestCase):
         self.assertRaises(Done, run_empty_block, hold("run"))
 
     def test_failure_to_record_completion_leaves_the_run_repeatable(self):
-        with mock.patch.object(FencedSink, "write", side_effect=sqlite3.OperationalError):
+        with mock.patch.object(intents, "complete_hold", side_effect=sqlite3.OperationalError):
             with self.assertRaises(sqlite3.Error):
                 with hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS) as held:
                     write_output(held, "new")
@@ -113,7 +113,7 @@ class CompletionTest(HoldTestCase):
 
     @slow
     def test_transient_database_error_on_exit_is_retried(self):
-        for cls, method in ((LeaseTable, "get"), (FencedSink, "write"), (intents, "complete_hold")):
+        for cls, method in (grants, "read_lease"), (rules, "write"), (intents, "complete_hold"):
             with self.subTest(method), ExitStack() as stack:
                 with hold(method, output=self.file, once=True, ttl=SHORT_TTL_SECONDS) as held:
                     write_output(held, method)
@@ -150,7 +150,7 @@ class CompletionTest(HoldTestCase):
         with (
             mock.patch("os.fsync", sync),
             mock.patch("os.replace", recording("replace", os.replace)),
-            mock.patch.object(FencedSink, "write", recording("done", FencedSink.write)),
+            mock.patch.object(intents, "complete_hold", recording("done", intents.complete_hold)),
             hold("run", output=self.file, once=True) as held,
         ):
             write_output(held, "new")
@@ -175,7 +175,7 @@ class CompletionTest(HoldTestCase):
     def test_exit_completes_the_run_after_finish_failed(self):
         with (manager := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
             write_output(held, "new")
-            with mock.patch.object(FencedSink, "write", side_effect=sqlite3.OperationalError):
+            with mock.patch.object(intents, "complete_hold", side_effect=sqlite3.OperationalError):
                 self.assertRaises(sqlite3.Error, manager.finish)
         self.assertEqual(self.file.read_text(), "new")
         self.assertRaises(Done, run_empty_block, hold("run"))

@@ -7,8 +7,10 @@ from contextlib import ExitStack, suppress
 from unittest import mock
 
 from leasekit import hold
+from leasekit.backends.base import clock
 from leasekit.holds.cancellation import Cancellation
-from leases import FencedSink, Lease, LeaseLost, LeaseTable
+from leasekit.records.leases import grants
+from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.holds import (
     SHORT_TTL_SECONDS,
     TIMEOUT_SECONDS,
@@ -37,16 +39,14 @@ class LossTest(HoldTestCase):
         self.assertEqual(self.rows("SELECT result FROM lease WHERE resource = 'run'"), [("42",)])
 
     def test_rival_that_claims_and_releases_during_reacquisition_causes_a_loss(self):
-        claim = LeaseTable.claim
-
-        def claim_after_rival(table, name, owner, *, now, ttl):
-            if lease := claim(table, name, "rival", now=now, ttl=ttl):
-                table.release(lease, now=now)
-            return claim(table, name, owner, now=now, ttl=ttl)
+        def reclaim_after_rival(session, leases, ttl_ms, reclaim=grants.reclaim):
+            rival = session.leases.claim("job", "rival", now=clock(), ttl=ttl_ms)
+            session.leases.release(rival, now=clock())
+            return reclaim(session, leases, ttl_ms)
 
         manager = hold("job")
         manager.__enter__()
-        with mock.patch.object(LeaseTable, "claim", claim_after_rival), clock_ahead(hours=1):
+        with mock.patch.object(grants, "reclaim", reclaim_after_rival), clock_ahead(hours=1):
             self.assertRaises(LeaseLost, manager.__exit__, None, None, None)
         self.assert_released("job")
 
@@ -64,15 +64,14 @@ class LossTest(HoldTestCase):
             clock_ahead(hours=1, all_threads=True),
             ThreadPoolExecutor() as pool,
         ):
-            claim = LeaseTable.claim
 
-            def claim_during_confirm(table, name, owner, *, now, ttl):
+            def reclaim_during_confirm(*arguments):
                 patch.stop()
                 with suppress(FutureTimeoutError):
                     pool.submit(manager.confirm).result(0.1)
-                return claim(table, name, owner, now=now, ttl=ttl)
+                return grants.reclaim(*arguments)
 
-            patch = mock.patch.object(LeaseTable, "claim", claim_during_confirm)
+            patch = mock.patch.object(grants, "reclaim", reclaim_during_confirm)
             patch.start()
             manager.confirm()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(2,)])
@@ -96,14 +95,12 @@ class LossTest(HoldTestCase):
                 stale.close()
 
     def test_renewal_during_reacquisition_keeps_the_lease(self):
-        claim = LeaseTable.claim
-
-        def renew_first(table, name, owner, *, now, ttl):
-            table.renew(Lease(name, owner, 1, now), now=0, ttl=now + ttl)
-            return claim(table, name, owner, now=now, ttl=ttl)
+        def renew_first(session, leases, ttl_ms, reclaim=grants.reclaim):
+            session.leases.renew(*leases, now=0, ttl=clock() + ttl_ms)
+            return reclaim(session, leases, ttl_ms)
 
         with (manager := hold("job")), clock_ahead(hours=1):
-            with mock.patch.object(LeaseTable, "claim", renew_first):
+            with mock.patch.object(grants, "reclaim", renew_first):
                 manager.confirm()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(1,)])
 

@@ -15,7 +15,6 @@ from leasekit.holds.lease_client import LeaseClient
 from leasekit.queue.api import add, cancel
 from leasekit.records.leases import grants
 from leasekit.records.steps import intents
-from leases import LeaseTable
 from tests.support.commands import CommandTest
 from tests.support.holds import SHORT_TTL_SECONDS, TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
@@ -70,7 +69,7 @@ class LockedDatabaseTest(HoldTestCase):
 
     def test_interrupt_stops_the_wait_on_exit(self):
         self.blocker.execute("ROLLBACK")
-        for owner, method in (LeaseTable, "get"), (intents, "complete_hold"):
+        for owner, method in (grants, "read_lease"), (intents, "complete_hold"):
             manager = hold(method, once=True)
             manager.sleep = mock.Mock(side_effect=KeyboardInterrupt)
             with self.assertRaises(KeyboardInterrupt), manager:

@@ -17,7 +17,6 @@ from leasekit.holds.cancellation import Cancellation
 from leasekit.holds.lease_client import LeaseClient, acquire
 from leasekit.holds.renewal import RenewalScheduler
 from leasekit.records.leases import grants
-from leases import LeaseTable
 from tests.support.holds import (
     SHORT_TTL_SECONDS,
     TIMEOUT_SECONDS,
@@ -194,15 +193,15 @@ class LeaseIndependenceTest(RenewalTestCase):
     def test_blocked_confirmation_does_not_delay_other_leases(self):
         main_thread = threading.current_thread()
 
-        def blocked_get(table, name, get=LeaseTable.get):
+        def blocked_read(session, name, read=grants.read_lease):
             if threading.current_thread() is main_thread:
                 cancel("blocked")  # now the renewal thread has to examine that lease too
                 for _ in range(3):
                     self.wait_for_renewal("healthy")
-            return get(table, name)
+            return read(session, name)
 
         with self.renewing("blocked", "healthy") as (blocked, _):
-            with mock.patch.object(LeaseTable, "get", blocked_get):
+            with mock.patch.object(grants, "read_lease", blocked_read):
                 self.assertRaises(Cancelled, blocked.confirm)
 
 
@@ -218,7 +217,7 @@ class RenewalFailureTest(RenewalTestCase):
                         self.assertIsInstance(client.cancellation.reason, Exception)
 
     def test_hold_does_not_publish_after_the_thread_died(self):
-        with mock.patch.object(LeaseTable, "renew", side_effect=MemoryError):
+        with mock.patch.object(grants, "renew", side_effect=MemoryError):
             with (
                 self.assertRaises(MemoryError),
                 hold("job", output=self.file, ttl=SHORT_TTL_SECONDS) as held,
@@ -232,7 +231,7 @@ class RenewalFailureTest(RenewalTestCase):
 
         def handler(held):
             if held.name == "first":
-                with mock.patch.object(LeaseTable, "renew", side_effect=MemoryError):
+                with mock.patch.object(grants, "renew", side_effect=MemoryError):
                     held.lost.wait(TIMEOUT_SECONDS)
             else:
                 self.wait_for_renewal("second")
@@ -241,7 +240,7 @@ class RenewalFailureTest(RenewalTestCase):
             self.assertEqual(work(handler, ttl=SHORT_TTL_SECONDS, attempts=1), ["first"])
 
     def test_outage_cancels_the_work_one_ttl_after_the_expiry(self):
-        with mock.patch.object(LeaseTable, "renew", side_effect=LOCKED):
+        with mock.patch.object(grants, "renew", side_effect=LOCKED):
             with self.renewing("job", ttl_ms=500) as (client,):
                 self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
                 # The wall clock and the monotonic clock can differ by a tick.
@@ -250,7 +249,7 @@ class RenewalFailureTest(RenewalTestCase):
 
     def test_outage_after_a_long_pause_still_gets_a_full_ttl(self):
         with self.renewing("job", ttl_ms=500) as (client,):
-            with mock.patch.object(LeaseTable, "renew", side_effect=LOCKED):
+            with mock.patch.object(grants, "renew", side_effect=LOCKED):
                 resumed = time.monotonic()
                 with clock_ahead(hours=1, all_threads=True):
                     self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
@@ -258,7 +257,7 @@ class RenewalFailureTest(RenewalTestCase):
 
     def test_any_database_error_is_retried_until_the_expiry(self):
         error = sqlite3.OperationalError("unable to open database file")
-        with mock.patch.object(LeaseTable, "renew", side_effect=error):
+        with mock.patch.object(grants, "renew", side_effect=error):
             with self.renewing("job") as (client,):
                 self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
                 # The stored deadline is later, by the time that the claim's transaction took.

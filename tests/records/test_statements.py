@@ -23,8 +23,10 @@ SEEDS = 80
 STEPS = 12
 TTL_MS = 2
 START_MS = time.time_ns() // 10**6
-CALLS = "claim", "release", "complete", "renew", "reclaim", "write", "rewrite", "seal", "advance"
-DECISIONS = "grant", "seal_and_grant", "complete", "write_and_complete", "release", "revoke"
+RENEWALS = "renew", "renew_unlocked", "reclaim", "reclaim_unlocked"
+CALLS = "claim", "release", "complete_hold", *RENEWALS, "write", "rewrite", "seal", "advance"
+GRANTS = "grant", "seal_and_grant", "reclaim"
+DECISIONS = *GRANTS, "complete", "write_and_complete", "release", "revoke"
 
 
 class Model:
@@ -54,6 +56,15 @@ class Model:
     def complete(self, lease, now):
         return self.leases.complete(lease, "result", now=now)
 
+    def complete_hold(self, lease, now):
+        row, sink = self.rows(lease.resource)
+        value = sink.value if sink.epoch >= lease.epoch else "done"
+        if sink.fence > lease.epoch or not self.leases.complete(lease, value, now=now):
+            return False
+        if row.result is None:
+            self.sink.write(lease.resource, lease.epoch, value)
+        return True
+
     def renew(self, lease, now):
         return bool(self.leases.renew(lease, now=now, ttl=TTL_MS))
 
@@ -62,6 +73,8 @@ class Model:
         if oracle.identity(row) == oracle.identity(lease):
             return self.leases.claim(lease.resource, lease.owner, now=now, ttl=ttl)
         return None
+
+    renew_unlocked, reclaim_unlocked = renew, reclaim
 
     def write_and_complete(self, lease, now):
         row, sink = self.rows(lease.resource)
@@ -103,14 +116,22 @@ class Database:
     def release(self, lease, now):
         grants.release(self.session, lease, None)
 
-    def complete(self, lease, now):
+    def complete_hold(self, lease, now):
         event = NewEvent(lease.resource, lease.epoch, lease.owner, "succeeded")
-        return complete_hold(self.session, lease, "result", event=event)
+        with suppress(LeaseLost):
+            return complete_hold(self.session, lease, lease.epoch, event=event)
+        return False
 
     def renew(self, lease, now):
+        return bool(grants.renew(self.session, lease, TTL_MS))
+
+    def renew_unlocked(self, lease, now):
         return bool([*grants.renew_unlocked(self.session, [lease], TTL_MS)])
 
     def reclaim(self, lease, now):
+        return next(iter(grants.reclaim(self.session, [lease], TTL_MS)), None)
+
+    def reclaim_unlocked(self, lease, now):
         return next(iter(grants.reclaim_unlocked(self.session, [lease], TTL_MS)), None)
 
     write, rewrite, seal, advance = Model.write, Model.rewrite, Model.seal, Model.advance
@@ -129,6 +150,8 @@ def decide(decision, row, sink, lease, now):
         return rules.release(row, lease), sink
     if decision == "complete":
         return rules.complete(row, lease, "result", now) or row, sink
+    if decision == "reclaim":
+        return rules.reclaim(row, lease, now, TTL_MS) or row, sink
     if decision == "revoke":
         return rules.revoke(row, sink) if row.result is None else (row, sink)
     if decision != "write_and_complete":
@@ -225,7 +248,7 @@ class OracleTest(QueueTestCase):
             lease = self.database.claim(Lease(name, "A", 0, 0), self.now)
             self.database.write(lease, self.now)
             if name != "cancelled":
-                self.database.complete(lease, self.now)
+                self.database.complete_hold(lease, self.now)
         forget("running again")
         add("cancelled", "running again")
         cancel("cancelled")
@@ -252,7 +275,7 @@ class OracleTest(QueueTestCase):
 
         orders = [decided_first]
         if call:
-            if call == "renew":  # by a worker whose clock is behind, so before the expiry
+            if "renew" in call:  # by a worker whose clock is behind, so before the expiry
                 self.clock.offset_ns -= 10**6 * (self.model.rows(names[0])[0].deadline <= now)
             if self.call(call, leases[0]) != getattr(decided_first, call)(leases[0], self.now):
                 orders.clear()

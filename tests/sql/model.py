@@ -23,7 +23,7 @@ from collections.abc import Hashable, Iterator
 from enum import Enum
 from typing import Final, NamedTuple
 
-from leasekit.records.leases.rules import CANCEL_OWNER, is_same_grant
+from leasekit.records.leases.rules import CANCEL_OWNER
 from leases import Lease, LeaseRow
 from tests.sql.model_holder import (
     ENDED,
@@ -70,6 +70,7 @@ class Witness(Enum):
     ADMITTED_AFTER_ROLLBACK = "a holder is admitted after its first transaction rolled back"
     CONFIRMED_INSIDE = "a transaction confirms the lease without a second connection"
     SERIALIZATION_FAILURE = "a statement has a serialization failure"
+    RECLAIM_DEFEATED = "a lease changes between the read and the write that would claim it again"
     SUCCESSOR_DISPLACED = "a stale holder's claim ends the expired lease of the latest holder"
 
 
@@ -248,24 +249,21 @@ class _ModelSearch:
             event = expiry, HOLDERS[holder], "reads the lease"
             yield event, self._respond(current, holder, current.leases.row)
 
-    def _claim(self, state: _ModelState, holder: int, owner: str) -> _Moves:
+    def _swap(self, state: _ModelState, holder: int, rows: tuple[LeaseRow, LeaseRow]) -> _Moves:
+        old, new = rows
         for expiry, current in self._with_optional_expiry(state):
-            row, rightful = current.leases.row, current.leases.rightful
-            if row and row.deadline != EXPIRED:
-                yield (HOLDERS[holder], "fails to claim"), self._respond(current, holder)
+            if current.leases.row != old:
+                self._observe(Witness.RECLAIM_DEFEATED)
+                yield (expiry, HOLDERS[holder], "fails to claim"), self._respond(current, holder)
                 continue
+            rightful = current.leases.rightful
             if rightful not in (holder, None):
                 self._observe(Witness.SUCCESSOR_DISPLACED)
                 rightful = None
-            leases, lease = self._grant(current.leases, owner, UNEXPIRED, rightful=rightful)
-            successor = self._respond(_with_leases(current, leases), holder, lease)
+            leases, lease = self._grant(current.leases, new.owner, UNEXPIRED, rightful=rightful)
+            assert lease.epoch == new.epoch
+            successor = self._respond(_with_leases(current, leases), holder, True)
             yield (expiry, HOLDERS[holder], "claims epoch", lease.epoch), successor
-
-    def _release(self, state: _ModelState, holder: int, lease: Lease) -> _Moves:
-        row = state.leases.row
-        if row and is_same_grant(row, lease):
-            state = _with_leases(state, state.leases._replace(row=row._replace(deadline=EXPIRED)))
-        yield (HOLDERS[holder], "releases epoch", lease.epoch), self._respond(state, holder)
 
     def _read_installation(self, state: _ModelState, holder: int, _: None) -> _Moves:
         event = HOLDERS[holder], "reads the installation ID"

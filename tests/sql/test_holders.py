@@ -26,8 +26,9 @@ from leasekit import (
 from leasekit.backends.urls import locate
 from leasekit.holds.lease_client import LeaseClient
 from leasekit.queue.worker.attempt import Attempt
+from leasekit.records.leases import grants
+from leasekit.records.steps import intents
 from leasekit.sql import coroutines
-from leases import FencedSink
 from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -106,11 +107,11 @@ class AdmissionTest(SqlTestCase):
         self.assertEqual((self.items(), self.lease_row().deadline), (["inside"], 0))
 
     def test_hold_is_rejected_while_it_records_its_completion(self):
-        def write_late(*arguments, store=FencedSink.write):
+        def write_late(*arguments, store=intents.complete_hold, **options):
             self.assertRaises(LeaseLost, self.app.write, held, "outside")
-            return store(*arguments)
+            return store(*arguments, **options)
 
-        with mock.patch.object(FencedSink, "write", write_late):
+        with mock.patch.object(intents, "complete_hold", write_late):
             with self.hold(once=True) as held:
                 pass
         self.assertEqual((self.items(), self.lease_row().result), ([], "done"))
@@ -208,12 +209,12 @@ class EndOfWorkTest(SqlTestCase):
         other = self.connect()
         other.connection.set_trace_callback(lambda statement: is_waiting.set())
 
-        def unlock_and_store(*arguments, store=FencedSink.write):
+        def unlock_and_store(*arguments, store=intents.complete_hold, **options):
             self.app.connection.rollback()
             self.assertRaises(LeaseLost, late_write.result)
-            return store(*arguments)
+            return store(*arguments, **options)
 
-        with mock.patch.object(FencedSink, "write", unlock_and_store):
+        with mock.patch.object(intents, "complete_hold", unlock_and_store):
             with ThreadPoolExecutor(1) as pool, self.hold(once=True) as held:
                 self.app.insert("locks the file")
                 late_write = pool.submit(other.write, held, "outside")
@@ -314,9 +315,8 @@ class ThreadTest(SqlTestCase):
         self.assertNotIn("leasekit-session", [thread.name for thread in threading.enumerate()])
 
     def test_each_fence_reads_the_lease_once_and_threads_share_one_session(self):
-        table = type(self.session().leases)
         with self.hold() as held, self.count_sessions() as session:
-            with mock.patch.object(table, "get", autospec=True, side_effect=table.get) as get:
+            with mock.patch.object(grants, "read_lease", wraps=grants.read_lease) as get:
                 self.app.write(held, "a")
                 self.assertEqual((get.call_count, session.call_count), (1, 0))
                 for value in "bcd":

@@ -36,6 +36,7 @@ class FenceModelTest(unittest.TestCase):
         result = explore(settings)
         self.assertEqual(set(result.violations), limits, result.violations)
         self.assertEqual((BASIC_WITNESSES | witnesses) - set(result.witnesses), set())
+        return result
 
     def test_read_committed(self):
         self.check(READ_COMMITTED, witnesses=RECOVERY_WITNESSES)
@@ -52,7 +53,8 @@ class FenceModelTest(unittest.TestCase):
         )
 
     def test_takeover_between_the_read_and_the_claim_of_an_expired_lease(self):
-        self.check(ModelSettings(expiries=2), witnesses={Witness.SUCCESSOR_DISPLACED})
+        result = self.check(ModelSettings(expiries=2), witnesses={Witness.RECLAIM_DEFEATED})
+        self.assertNotIn(Witness.SUCCESSOR_DISPLACED, result.witnesses)
 
     def test_restore_neither_interleaves_holders_nor_repeats_the_step(self):
         self.check(RESTORED, limits=REVIVED_HOLDER)

@@ -30,6 +30,7 @@ DIALECT: Final = Dialect(
     now=MILLISECONDS.format("statement_timestamp"),
     clock=CLOCK,
     ascii_length="octet_length",  # which does not read the value
+    greatest="greatest",
     tables=f'({_TABLES}) AS "all"',
     can_write=" AND ".join(
         f"has_table_privilege(name::text, '{action}')" for action in ("SELECT", "INSERT", "DELETE")
@@ -46,7 +47,6 @@ DIALECT: Final = Dialect(
     from_names=f"FROM {_NAMES}",
     in_names=f"IN (SELECT added.name FROM {_NAMES})",
 )
-READ_CLOCK: Final = "SELECT {clock}"
 # If a compare-and-swap misses a row, a division by zero aborts the transaction before the COMMIT
 # in the same round trip.
 REQUIRE_CHANGES: Final = f"""{MARK}

@@ -58,6 +58,7 @@ DIALECT: Final = Dialect(
     integer="INTEGER",
     text="TEXT",
     ascii_length="length",
+    greatest="max",
     tables="sqlite_master",
     can_write="TRUE",
     can_create="TRUE",
@@ -269,6 +270,18 @@ class SQLiteSession:
         """Return False, because SQLite has no round trips to save."""
         return False
 
+    def write_unsynced(self, template: str, parameters: Parameters) -> bool:
+        """Commit one statement without a sync, and return whether it has changed a row."""
+        return self._write(template, parameters, durable=False)
+
+    def _write(self, template: str, parameters: Parameters, *, durable: bool) -> bool:
+        statement, keys = _with_positions(template)
+        values = {**parameters, "now": clock()}
+        return self.leases.execute(statement, *map(values.__getitem__, keys), durable=durable)
+
+    def check_standbys(self) -> None:
+        """Do nothing, because SQLite has none."""
+
     @scoped
     def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
@@ -304,10 +317,7 @@ class SQLiteSession:
 
     def _insert_one(self, change: BulkChange) -> bool:
         """Add one job without a block, which costs more than the insert. Skip an existing one."""
-        template, parameters = change.to_single_query()
-        parameters["now"] = clock()
-        statement, keys = _with_positions(template)
-        return self.leases.execute(statement, *map(parameters.__getitem__, keys))
+        return self._write(*change.to_single_query(), durable=True)
 
     def erase_deleted_rows(self) -> None:
         """Empty the WAL. A reader of an earlier snapshot prevents that, so wait briefly."""

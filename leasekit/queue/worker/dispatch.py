@@ -22,6 +22,7 @@ from leasekit.queue.worker.handlers import check_has_run
 from leasekit.records.jobs.names import check_queue_name
 from leasekit.records.jobs.schema import DEFAULT_QUEUE
 from leasekit.records.jobs.sql import IS_LATEST_ATTEMPT
+from leasekit.records.leases.grants import read_lease_and_fence
 from leasekit.records.leases.rules import loss_error
 from leasekit.records.steps.intents import list_open_intents
 from leasekit.util.callables import check_function, check_takes_held
@@ -85,10 +86,10 @@ async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]
     def look_for_failure(session: Session) -> None:
         """Do not claim an expired lease again: the hook can have the SQLite file's write lock."""
         gate.backlog.store(session, [held.name])
-        sink = session.sink.get(held.name)
+        row, fence = read_lease_and_fence(session, held.name)
         latest = session.read((IS_LATEST_ATTEMPT, {"name": held.name, "epoch": held.epoch}))
-        if not latest.results[0] or (sink and sink.fence > client.lease.epoch):
-            calls.unfinished = loss_error(client.lease, session.leases.get(held.name))
+        if not latest.results[0] or fence > client.lease.epoch:
+            calls.unfinished = loss_error(client.lease, row)
         elif intents := list_open_intents(session, held.name):
             calls.unfinished = EffectUnknown(*intents[0])
 

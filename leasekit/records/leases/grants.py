@@ -1,7 +1,7 @@
-"""The transactions that grant, renew and release leases outside the queue's own transactions.
+"""The transactions that read, grant, renew and release leases outside those of the queue.
 
-`leases.take_over` and `Leases.release` cannot serve here. On PostgreSQL they commit on their own,
-so they could not include an event.
+A `LeaseRow` has the database's clock, as `rules` does. A `Lease` has this machine's. Its deadline
+counts from before the call, so that a slow call cannot overstate it.
 """
 
 import json
@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, cast
 
-from leasekit.backends.base import Query, Row, Session, Transaction, clock
+from leasekit.backends.base import Parameters, Query, Row, Session, Transaction, clock
 from leasekit.backends.retry import ConflictLimit, transact
 from leasekit.errors import Done, Taken
 from leasekit.records.events.model import NewEvent, start_event
@@ -19,6 +19,8 @@ from leases import Lease, LeaseRow, SinkRow, next_epoch, raise_if_interrupt
 lazy from leasekit.backends.postgres.session import PostgresSession
 
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
+READ_LEASE: Final = "{frequent} " + GET_LEASE  # `fence` reads it for each transaction
+LOCK_SINK: Final = "SELECT fence, epoch, seq, value FROM sink WHERE resource = {name} {for_update}"
 FROM_NAME: Final = """
 FROM (SELECT 1) AS only_row
 LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {name}
@@ -29,12 +31,30 @@ SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), res
 """
 
 
+def read_lease(session: Session, resource: str) -> tuple[LeaseRow, int]:
+    """Return the row of a lease, and the milliseconds until it expires."""
+    now, (rows,) = session.read((READ_LEASE, {"name": resource}))
+    row = parse_lease(resource, rows)
+    return row, row.deadline - now
+
+
+def read_lease_and_fence(session: Session, resource: str) -> tuple[LeaseRow, int]:
+    """Return the row of a lease, and the fence of its sink."""
+    row, sink, _ = _parse(resource, session.read((GET_LEASE_AND_FENCE, {"name": resource})).results)
+    return row, sink.fence
+
+
+def parse_lease(resource: str, rows: list[Row]) -> LeaseRow:
+    """Parse GET_LEASE. A row that does not exist has zeros."""
+    return LeaseRow(resource, *rows[0]) if rows else LeaseRow(resource, "", 0, 0, None)
+
+
 def claim(
     session: Session, resource: str, owner: str, ttl_ms: int, *, is_recorded: bool
 ) -> tuple[Lease, NewEvent]:
     """Claim `resource` and seal the sink atomically. Raise Taken or Done unless it is free.
 
-    Return the lease, with a deadline by this machine's clock, and the event for its start.
+    Return the lease and the event for its start.
     """
 
     def grant(old: LeaseRow, sink: SinkRow, floor: int, now: int) -> tuple[LeaseRow, SinkRow]:
@@ -54,7 +74,7 @@ def claim(
     recorder = recorder_for(session) if is_recorded else None
     limit = ConflictLimit()
     while True:
-        deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
+        deadline = clock() + ttl_ms
         with limit, session.transaction(query) as transaction:
             old, sink, floor = _parse(resource, transaction.results)
             new, sealed = grant(old, sink, floor, transaction.now)
@@ -70,8 +90,8 @@ def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
     recorder = recorder_for(session) if ending else None
 
     def apply(transaction: Transaction) -> None:
-        rows = [LeaseRow(lease.resource, *columns) for columns in transaction.results[0]]
-        statements.save(transaction, [(row, rules.release(row, lease)) for row in rows])
+        row = parse_lease(lease.resource, transaction.results[0])
+        statements.save(transaction, [(row, rules.release(row, lease))])
         if recorder and ending:
             recorder.add_ending(transaction, ending)
 
@@ -92,40 +112,58 @@ def _to_datetime(deadline_ms: int) -> datetime:
         return datetime.max.replace(tzinfo=UTC)
 
 
-def renew_unlocked(session: Session, leases: Sequence[Lease], ttl_ms: int) -> Iterable[Lease]:
-    """Renew the leases that are held and whose rows are not locked, and yield the renewed ones.
+def renew(session: Session, lease: Lease, ttl_ms: int) -> Lease | None:
+    """Extend a lease, or return None unless it is current and unexpired.
 
-    SQLite has no row locks, and needs no sync for a renewal, so it renews them one by one.
+    SQLite need not sync this: a power failure that undoes the renewal also kills the holder.
     """
-    if session.backend.is_server:
-        epochs = {lease: lease.epoch for lease in leases}
-        return _extend(session, statements.RENEW_UNLESS_LOCKED, epochs, ttl_ms)
-    return filter(None, (session.leases.renew(each, now=clock(), ttl=ttl_ms) for each in leases))
+    name, owner, epoch, _ = lease
+    renewed = lease._replace(deadline=clock() + ttl_ms)
+    parameters: Parameters = {"name": name, "owner": owner, "epoch": epoch, "ttl_ms": ttl_ms}
+    return renewed if session.write_unsynced(statements.RENEW, parameters) else None
+
+
+def reclaim(session: Session, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
+    """Claim expired leases again in one commit. Return the new ones, whose epochs are one higher.
+
+    Skip a lease that is unexpired, completed or superseded.
+    """
+    session.check_standbys()
+    deadline = clock() + ttl_ms
+
+    def apply(transaction: Transaction) -> list[Lease]:
+        changes = []
+        for lease, rows in zip(leases, transaction.results, strict=True):
+            old = parse_lease(lease.resource, rows)
+            if new := rules.reclaim(old, lease, transaction.now, ttl_ms):
+                changes.append((old, new))
+        statements.save(transaction, changes)
+        return [Lease(new.resource, new.owner, new.epoch, deadline) for _, new in changes]
+
+    return transact(session, [(GET_LEASE, {"name": each.resource}) for each in leases], apply)
+
+
+def renew_unlocked(session: Session, leases: Sequence[Lease], ttl_ms: int) -> Iterable[Lease]:
+    """Like `renew` for each lease, but skip the rows that are locked. Only a server has any."""
+    if not session.backend.is_server:
+        return filter(None, (renew(session, lease, ttl_ms) for lease in leases))
+    epochs = {lease: lease.epoch for lease in leases}
+    return _extend(session, statements.RENEW_UNLESS_LOCKED, epochs, ttl_ms)
 
 
 def reclaim_unlocked(session: Session, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
-    """Claim expired leases again in one commit. Return the new ones, whose epochs are one higher.
-
-    Skip a lease that is unexpired, completed or superseded, or whose row is locked.
-    """
-    if session.backend.is_server:
-        epochs = {lease: next_epoch(lease.resource, lease.epoch) for lease in leases}
-        cast("PostgresSession", session).leases.check_standbys()
-        return _extend(session, statements.RECLAIM_UNLESS_LOCKED, epochs, ttl_ms)
-    table = session.leases
-    with session.transaction() as transaction:
-        claimed = [
-            table.claim(lease.resource, lease.owner, now=transaction.now, ttl=ttl_ms)
-            for lease in leases
-            if (row := table.get(lease.resource)) and rules.is_same_grant(row, lease)
-        ]
-    return list(filter(None, claimed))
+    """Like `reclaim`, but skip the rows that are locked."""
+    if not session.backend.is_server:
+        return reclaim(session, leases, ttl_ms)
+    epochs = {lease: next_epoch(lease.resource, lease.epoch) for lease in leases}
+    session.check_standbys()
+    return _extend(session, statements.RECLAIM_UNLESS_LOCKED, epochs, ttl_ms)
 
 
 def _extend(
     session: Session, statement: str, new_epochs: Mapping[Lease, int], ttl_ms: int
 ) -> list[Lease]:
-    deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
+    deadline = clock() + ttl_ms
     records = [{**lease._asdict(), "new_epoch": epoch} for lease, epoch in new_epochs.items()]
     leases = json.dumps(records, ensure_ascii=False)
     query: Query = statement, {"leases": leases, "count": len(records), "ttl_ms": ttl_ms}

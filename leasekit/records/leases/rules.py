@@ -48,6 +48,16 @@ def grant(
     return LeaseRow(row.resource, owner, epoch, now + ttl_ms, None), sealed
 
 
+def reclaim(row: LeaseRow, lease: Lease, now: int, ttl_ms: int) -> LeaseRow | None:
+    """Give a current lease that has expired the next epoch. Return None for any other.
+
+    The sink is not sealed, because the work still writes with its initial epoch.
+    """
+    if not is_current(row, lease) or row.deadline > now:
+        return None
+    return row._replace(epoch=next_epoch(row.resource, row.epoch), deadline=now + ttl_ms)
+
+
 def release(row: LeaseRow, lease: Lease) -> LeaseRow:
     """End a current lease. After an expiry, this keeps the next claim from being a takeover."""
     return row._replace(deadline=0) if is_current(row, lease) else row
@@ -73,13 +83,17 @@ def write_and_complete(
     if deadline <= now:
         epoch, deadline = _next_or_last_epoch(row, sink), now + 1
     value = result_of(sink, initial_epoch)
-    written = sink if sink.epoch == epoch else SinkRow(name, epoch, epoch, 0, value)
-    return LeaseRow(name, owner, epoch, deadline, value), written
+    return LeaseRow(name, owner, epoch, deadline, value), write(sink, epoch, value)
 
 
-def result_of(sink: SinkRow | None, initial_epoch: int) -> str:
+def write(sink: SinkRow, epoch: int, value: str) -> SinkRow:
+    """Store the value of a lease that is not fenced off, unless it has written in that epoch."""
+    return sink if sink.epoch == epoch else SinkRow(sink.resource, epoch, epoch, 0, value)
+
+
+def result_of(sink: SinkRow, initial_epoch: int) -> str:
     """Return the value that the work wrote to the sink, or DEFAULT_RESULT if it wrote none."""
-    value = sink.value if sink and sink.epoch >= initial_epoch else None
+    value = sink.value if sink.epoch >= initial_epoch else None
     return DEFAULT_RESULT if value is None else value
 
 

@@ -86,9 +86,15 @@ INSERT INTO sink VALUES ('{FLOOR_RESOURCE}', {{now}}, 0, 0, NULL)
 ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence WHERE sink.fence < excluded.fence
 """
 
-# ---- Renewing on PostgreSQL: one statement for all the leases of a worker, because threads that
-# compute delay each call into the driver. The limit tells the planner how few they are.
+# ---- Renewing. Each statement decides by itself, so that a renewal needs no read.
 
+RENEW: Final = """
+UPDATE lease SET deadline = {greatest}(deadline, {now} + {ttl_ms})
+WHERE resource = {name} AND owner = {owner} AND epoch = {epoch}
+AND deadline > {now} AND result IS NULL
+"""
+# On PostgreSQL, one statement serves all the leases of a worker, because threads that compute delay
+# each call into the driver. The limit tells the planner how few they are.
 _EXTEND_UNLESS_LOCKED: Final = """
 UPDATE lease SET epoch = held.new_epoch, deadline = greatest(deadline, {{now}} + {{ttl_ms}})
 FROM (

@@ -3,13 +3,14 @@
 The queue's own transitions keep a job from completing.
 """
 
-from leasekit.backends.base import Parameters, Query, Row, Session
+from leasekit.backends.base import Row, Session, Transaction
+from leasekit.backends.retry import transact
 from leasekit.errors import EffectUnknown
 from leasekit.records.events.model import NewEvent
 from leasekit.records.events.recorder import recorder_for
 from leasekit.records.jobs import sql
-from leasekit.records.leases import rules, statements
-from leases import Lease, LeaseRow
+from leasekit.records.leases import grants, rules, statements
+from leases import Lease, SinkRow
 
 
 def has_effect_table(session: Session) -> bool:
@@ -28,21 +29,24 @@ def raise_if_intent_is_open(session: Session, name: str) -> None:
         raise EffectUnknown(*intents[0])
 
 
-def complete_hold(session: Session, lease: Lease, result: str, *, event: NewEvent) -> bool:
-    """Like `Leases.complete`, but record `event`, or raise EffectUnknown for an open intent.
+def complete_hold(session: Session, lease: Lease, initial_epoch: int, *, event: NewEvent) -> bool:
+    """Store a hold's value, complete it and record `event`. Return False unless it is still held.
 
-    All happens in one transaction, because a thread or process that outlives the block can still
-    commit an intent.
+    Raise LeaseLost if the sink has fenced it off, or EffectUnknown for an open intent. All happens
+    in one transaction, because a thread or process that outlives the block can still commit one.
     """
-    recorder = recorder_for(session)
-    parameters: Parameters = {"name": lease.resource}
-    queries: list[Query] = [(sql.LOCK_LEASE, parameters)]
+    recorder, name = recorder_for(session), lease.resource
+    templates = [grants.LOCK_SINK, sql.LOCK_LEASE]
     if has_effect_table(session):
-        queries.append((sql.LIST_OPEN_INTENTS_OF_NAME, parameters))
-    with session.transaction(*queries) as transaction:
-        leases, intents = (*transaction.results, [])[:2]
-        row = LeaseRow(lease.resource, *leases[0]) if leases else None
-        if row is None or not rules.is_same_grant(row, lease):
+        templates.append(sql.LIST_OPEN_INTENTS_OF_NAME)
+
+    def apply(transaction: Transaction) -> bool:
+        sinks, leases, intents = (*transaction.results, [])[:3]
+        sink = SinkRow(name, *sinks[0]) if sinks else SinkRow(name, 0, 0, 0, None)
+        row, result = grants.parse_lease(name, leases), rules.result_of(sink, initial_epoch)
+        if sink.fence > lease.epoch:
+            raise rules.loss_error(lease, row)
+        if not rules.is_same_grant(row, lease):
             return False
         if row.result is not None:  # the reply to an earlier commit was lost
             return row.result == result
@@ -50,6 +54,9 @@ def complete_hold(session: Session, lease: Lease, result: str, *, event: NewEven
             raise EffectUnknown(*intents[0])
         if not (completed := rules.complete(row, lease, result, transaction.now)):
             return False
-        statements.save(transaction, [(row, completed)])
+        written = rules.write(sink, lease.epoch, result)
+        statements.save(transaction, [(row, completed)], [(sink, written)])
         recorder.add(transaction, [event])
-    return True
+        return True
+
+    return transact(session, [(template, {"name": name}) for template in templates], apply)

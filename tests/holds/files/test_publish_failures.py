@@ -13,6 +13,7 @@ from unittest import mock
 
 from leasekit import add, cancel, coroutines, edit, hold
 from leasekit.holds.files import publish
+from leasekit.records.leases import grants
 from leasekit.util.timer import SharedTimer
 from leases import LeaseLost
 from tests.core.helpers import on_platform
@@ -189,7 +190,7 @@ class RetryTest(PublishTestCase):
         self.assertEqual((self.file.read_text(), self.jobs("state")), ("old", [("cancelled",)]))
 
     def test_database_error_stops_the_retries_and_keeps_the_output(self) -> None:
-        outage = mock.patch("leases.LeaseTable.get", side_effect=sqlite3.OperationalError)
+        outage = mock.patch.object(grants, "read_lease", side_effect=sqlite3.OperationalError)
         self.addCleanup(outage.stop)
         with self.reader(outage.start), self.assertRaises(PermissionError) as caught:
             self.publish()

@@ -195,7 +195,7 @@ class RaceTest(PostgresQueueTestCase, EffectTestCase):
                 completions.append(None)
                 client = held._gate.client
                 complete = partial(intents.complete_hold, event=client.new_event("succeeded", ""))
-                completions[0] = self.in_thread(complete, client.lease, "done")
+                completions[0] = self.in_thread(complete, client.lease, client.initial_epoch)
                 self.wait_until_blocked(completions[0])
             commit(transaction)
 

@@ -15,7 +15,6 @@ import psycopg
 
 import leasekit
 from leasekit import add, hold, sql
-from leasekit.backends.base import clock
 from leasekit.backends.postgres.session import PostgresTransaction
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
@@ -111,7 +110,7 @@ class RetryTest(ReplicationTestCase):
             for operation in (
                 lambda session: claim_job(JobStore(session)),
                 lambda session: grants.reclaim_unlocked(session, [claim.lease], 1),
-                lambda session: session.leases.claim("job", "A", now=clock(), ttl=1),
+                lambda session: grants.reclaim(session, [claim.lease], 1),
             ):
                 self.assert_outcome_unknown(partial(locate().call, operation))
                 self.assertEqual(self.ask("SELECT epoch FROM lease"), [1])

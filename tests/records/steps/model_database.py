@@ -21,8 +21,8 @@ from leasekit.records.jobs.outcomes import JobResult, Verdict, VerdictKind
 from leasekit.records.jobs.reasons import HELD_UP_TEXT
 from leasekit.records.jobs.rows import parse_job, stored_owner
 from leasekit.records.jobs.transitions import JobRecord, OpenIntent, Transition
-from leasekit.records.leases import rules, statements
-from leasekit.records.leases.rules import DEFAULT_RESULT, is_same_grant
+from leasekit.records.leases import grants, rules, statements
+from leasekit.records.leases.rules import is_same_grant
 from leasekit.records.steps import intents
 from leasekit.records.steps import store as effect_store
 from leasekit.records.steps.model import Effect, StepRecord
@@ -142,6 +142,7 @@ class ModelSession:
     def transaction(self, *queries: Query) -> Iterator[SimpleNamespace]:
         database = self.database
         rows = {
+            grants.LOCK_SINK: [database.sink[1:]],
             sql.LOCK_LEASE: [database.lease[1:]],
             sql.LIST_OPEN_INTENTS_OF_NAME: [
                 (NAME, STEPS[database.effects.index(intent)], intent.key, intent.attempt)
@@ -149,9 +150,13 @@ class ModelSession:
             ],
         }
         results = [rows[template] for template, _ in queries]
-        yield SimpleNamespace(now=NOW, results=results, update_rows=self._swap_lease)
+        yield SimpleNamespace(now=NOW, results=results, update_rows=self._swap)
 
-    def _swap_lease(self, update, rows) -> None:
+    def _swap(self, update, rows) -> None:
+        if update is statements.SWAP_SINK:
+            ((*sink, _old_fence, _old_epoch, _old_seq),) = rows
+            self.database = self.database._replace(sink=SinkRow(*sink))
+            return
         assert update is statements.SWAP_LEASE
         ((*lease, _old_epoch, _old_deadline),) = rows
         self.database = self.database._replace(lease=LeaseRow(*lease))
@@ -247,10 +252,9 @@ def complete_hold(database: Database, lease: Lease) -> Database:
     """Leave the block without an exception."""
     if not _is_held(database, lease):  # a reclaim, if one is possible, is a separate move
         return database
-    sink = SinkRow(NAME, lease.epoch, lease.epoch, 0, DEFAULT_RESULT)
-    session = ModelSession(database._replace(sink=sink))
+    session = ModelSession(database)
     with suppress(EffectUnknown):
-        intents.complete_hold(session, lease, DEFAULT_RESULT, event=None)
+        intents.complete_hold(session, lease, lease.epoch, event=None)
     return release_hold(session.database, lease)
 
 
