@@ -23,8 +23,8 @@ lazy import asyncio
 lazy from asyncio import AbstractEventLoop
 
 from leasekit.errors import mark_final
+from leasekit.holds.stop import StopRecord
 from leasekit.records.events.logger import warn_once
-from leasekit.records.jobs.outcomes import Verdict
 from leasekit.util.context import new_variable
 from leases import scoped
 
@@ -211,10 +211,6 @@ class Calls:
     Attributes:
         phase: The phase of the work.
         active: The calls that have not ended, in the order of their creation.
-        decision: The exception with which a tool has decided the work, even if it is caught.
-        failure: The first of that decision, and the error with which the work waits for its calls.
-        requested_verdict: A handler's `GiveUp` or `Retry`, unless it had been told to stop.
-        unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_failed_call: Whether any call has raised an exception or was cancelled.
         has_concurrent_calls: Whether an asynchronous call has ever run beside another.
         has_async_tools: Whether the work has made or called a tool of a coroutine function, or has
@@ -227,19 +223,16 @@ class Calls:
         stop_at: Returns when the worker's grace period ends, or infinity if none is running.
     """
 
-    def __init__(self, ttl_seconds: float) -> None:
+    def __init__(self, stop: StopRecord, ttl_seconds: float) -> None:
         self.phase = Phase.RUNNING
         self.active: dict[ActiveCall, None] = {}
-        self.decision: Exception | None = None
-        self.failure: Exception | None = None
-        self.requested_verdict: Verdict | None = None
-        self.unfinished: Exception | None = None
         self.has_failed_call = self.has_concurrent_calls = self.has_async_tools = False
         self.shared_tools: dict[object, Any] = {}
         self.started_at = time.monotonic()
         self.limit_at = self.in_hook_since = math.inf
         self.committing_since = -math.inf
         self.stop_at: Callable[[], float] = lambda: math.inf
+        self._stop = stop
         self._ttl_seconds = ttl_seconds
         self._lock = threading.Lock()
 
@@ -249,10 +242,8 @@ class Calls:
             self.phase = max(self.phase, phase)
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
-        """Make `error` the outcome of the work, unless the work has already failed."""
-        with self._lock:
-            if self.failure is None:
-                self.decision = self.failure = error
+        """Note a decision, and admit only the calls that `phase` allows."""
+        self._stop.decide(error)
         self.advance(phase)
 
     def close(self, phase: Phase) -> None:
@@ -260,7 +251,7 @@ class Calls:
         self.advance(phase)
         for call in self.active.copy():
             if not call.list_ancestors():
-                self.unfinished = self.unfinished or call.check_was_awaited()
+                self._stop.note_unfinished(call.check_was_awaited())
 
     def mark(self, error: Exception) -> None:
         """Record that this work's lease, or its database, has raised `error`."""
@@ -289,9 +280,3 @@ class Calls:
             call.parent and not call.may_repeat and now < call.started_at + self._ttl_seconds
             for call in self.list_running()
         )
-
-    def note_failure(self, error: BaseException | None) -> None:
-        """Keep anything that happens during the wait from replacing the work's own error."""
-        with self._lock:
-            if isinstance(failure := self.unfinished if error is None else error, Exception):
-                self.failure = self.failure or failure

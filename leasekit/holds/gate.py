@@ -46,6 +46,7 @@ class WriteGate:
 
     Attributes:
         client: Confirms the lease on the name.
+        stop: Why the work must stop or cannot succeed.
         session: Reaches the lease database.
         scheduler: Renews that lease, and any other that the work takes.
         kind: What runs under the lease: a queue job, or a hold with or without `once`.
@@ -81,12 +82,13 @@ class WriteGate:
         backlog: Backlog,
     ) -> None:
         self.client = client
+        self.stop = client.stop
         self.session = session
         self.scheduler = scheduler
         self.kind = kind
         self.pid = os.getpid()
         self.outer_context = copy_context()
-        self.calls = Calls(client.ttl_ms / 1000)
+        self.calls = Calls(self.stop, client.ttl_ms / 1000)
         self.end_checks: dict[object, EndCheck] = {}
         self.call_checks: dict[object, EndCheck] = {}
         self.prepare_end_checks: Callable[[bool], Awaitable[None]] | None = None
@@ -118,7 +120,7 @@ class WriteGate:
                 if is_async and error is None and calls.has_async_tools:
                     await asyncio.sleep(0)  # a tool that was left to a new task then appears
                 if calls.active:
-                    calls.note_failure(error)
+                    self.stop.keep_failure(error)
                     if is_async:
                         await call_wait.wait_async(calls)
                     else:
@@ -143,25 +145,17 @@ class WriteGate:
         self.prepare_end_checks = None
         checks, self.end_checks = self.end_checks.copy(), {}
         for check in checks.values():
-            error = check()
-            self.calls.unfinished = self.calls.unfinished or error
+            self.stop.note_unfinished(check())
 
     def find_failure(self) -> Exception | None:
         """Return why the work cannot succeed even if the user's code returns, if that is known."""
-        cancellation = self.client.cancellation
-        error = cancellation.reason or self.calls.decision or self.calls.unfinished
-        return error or (self.client.describe_end() if cancellation.is_interrupted else None)
+        error = self.stop.find_error()
+        return error or (self.client.describe_end() if self.stop.is_interrupted else None)
 
     def add_commit_check(self, calls: Sequence[ActiveCall], database: str, check: EndCheck) -> None:
         """Verify that commits are durable before the work, or any of `calls`, counts as done."""
         for checks in self.end_checks, *(call.commit_checks for call in calls):
             checks[database] = check
-
-    def raise_decision(self, error: BaseException | None) -> None:
-        """Raise what a tool decided, if the user's code has returned or raised another error."""
-        decision = self.calls.decision
-        if decision is not None and decision is not error and isinstance(error, Exception | None):
-            raise decision
 
     def check_process(self) -> None:
         """Raise RuntimeError in a forked child of the holder."""
@@ -184,24 +178,24 @@ class WriteGate:
         if ancestors and (failure := ancestors[0].failure):
             raise failure
         action: Action = "nested call" if ancestors else "call"
-        phase, decision = self.calls.phase, self.calls.decision
+        phase, decision = self.calls.phase, self.stop.decision
         if decision and action not in ADMITTED[phase] and phase < Phase.ENDED:
             raise decision
         self.check_is_running(action)
 
     def check_is_running(self, action: Action = "fence") -> None:
         """Raise an exception if this process already knows that the work must not do that."""
-        if self.client.cancellation.reason or action not in ADMITTED[self.calls.phase]:
+        if self.stop.reason or action not in ADMITTED[self.calls.phase]:
             raise self.describe_stop()
 
     def check_may_fence(self) -> None:
         """Refuse a job that its worker has stopped, unless one of its steps has yet to finish."""
-        if self.client.cancellation.is_interrupted and not self.calls.list_running():
+        if self.stop.is_interrupted and not self.calls.list_running():
             raise self.describe_stop()
 
     def describe_stop(self) -> Exception:
         """Return the exception for a write or a call that comes too late."""
-        error = self.client.cancellation.reason or self.client.describe_end()
+        error = self.stop.reason or self.client.describe_end()
         self.calls.mark(error)
         return error
 

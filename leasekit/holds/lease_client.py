@@ -7,7 +7,7 @@ from functools import partial
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Session, clock, worker_id
 from leasekit.backends.retry import retry_briefly
-from leasekit.holds.cancellation import Cancellation
+from leasekit.holds.stop import StopRecord
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import EventKind, NewEvent
 from leasekit.records.leases import grants
@@ -27,17 +27,15 @@ class LeaseClient:
         initial_epoch: The epoch that the work sees as `held.epoch`.
         renewed_at_ms: When the lease was last granted or renewed in that epoch, by `clock`.
         ttl_ms: The duration of the lease.
-        cancellation: Stops the work if the lease is lost.
+        stop: Why the work must stop, for example because this lease is lost.
         busy_timeout_seconds: How long one call waits for the database.
     """
 
-    def __init__(
-        self, session: Session, lease: Lease, ttl_ms: int, cancellation: Cancellation
-    ) -> None:
+    def __init__(self, session: Session, lease: Lease, ttl_ms: int, stop: StopRecord) -> None:
         self.lease = lease
         self.initial_epoch = lease.epoch
         self.renewed_at_ms = lease.deadline - ttl_ms
-        self.cancellation = cancellation
+        self.stop = stop
         self.busy_timeout_seconds = session.busy_timeout_seconds
         self._session = session
         self.ttl_ms = ttl_ms
@@ -49,7 +47,7 @@ class LeaseClient:
 
     def needs_renewal(self) -> bool:
         """Return False once the work has ended or has been cancelled."""
-        return not self._is_stopped and self.cancellation.reason is None
+        return not self._is_stopped and self.stop.reason is None
 
     def confirm(self) -> None:
         """Verify the lease, and claim it again if it has expired. Raise LeaseLost if it is lost."""
@@ -62,7 +60,7 @@ class LeaseClient:
         It never claims a released lease again.
         """
         with self._reclaim_lock:
-            self.cancellation.raise_if_cancelled()
+            self.stop.raise_if_cancelled()
             if self._is_stopped:
                 raise self.describe_end()
             self._confirm(session)
@@ -149,7 +147,7 @@ class LeaseClient:
     def abandon(self, reason: Exception) -> None:
         """Stop renewing a lease that cannot be kept, and cancel the work."""
         self._is_stopped = True
-        self.cancellation.cancel(reason)
+        self.stop.cancel(reason)
 
     def stop_renewal(self) -> Lease:
         """Stop renewing, and return the lease once the renewal thread cannot claim it again."""
@@ -160,7 +158,7 @@ class LeaseClient:
     def release(self, ending: NewEvent | None = None) -> None:
         """Release the lease and record `ending`. If the database fails, the lease expires."""
         self.stop_renewal()
-        if self._is_released or self.cancellation.is_database_unavailable:
+        if self._is_released or self.stop.is_database_unavailable:
             return
         self._is_released = True
         with suppress_errors(Exception):
@@ -177,9 +175,7 @@ class LeaseClient:
         return closing(self._session.backend.session(self.busy_timeout_seconds))
 
 
-def acquire(
-    session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
-) -> LeaseClient:
+def acquire(session: Session, resource: str, ttl_ms: int, stop: StopRecord) -> LeaseClient:
     """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed.
 
     The history records the claim, unless it is that of an output file.
@@ -189,7 +185,7 @@ def acquire(
     lease, event = retry_briefly(claim, session.busy_timeout_seconds)
     if is_recorded:
         log_event(event)
-    return LeaseClient(session, lease, ttl_ms, cancellation)
+    return LeaseClient(session, lease, ttl_ms, stop)
 
 
 def busy_timeout_seconds(ttl_ms: int) -> float:

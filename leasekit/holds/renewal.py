@@ -11,7 +11,7 @@ Each lease is renewed every third of its TTL. When a renewal does not succeed:
   takeover, and cancels the work with `LeaseLost`. A queue worker then requeues the job.
 - If the thread itself fails, the work of every lease is cancelled with that exception.
 
-Cancelling sets `held.lost`; see `Cancellation`.
+Cancelling sets `held.lost`; see `StopRecord`.
 """
 
 import threading
@@ -64,7 +64,7 @@ class _Renewal:
         self._outage.note_success()
         if lease.epoch == self.client.initial_epoch:
             self.client.renewed_at_ms = clock()
-        self.client.cancellation.is_database_unavailable = False
+        self.client.stop.is_database_unavailable = False
         self._schedule(lease)
         # Do not spin if the call was slow, or only confirmed a lease that is about to expire.
         self.due = max(self.due, time.monotonic() + self._ttl_seconds * RETRY_FRACTION)
@@ -81,7 +81,7 @@ class _Renewal:
             # machine that resumes from a long pause may not have its network back yet.
             if self._retry_after_expiry is None:
                 self._retry_after_expiry = RetryPolicy(self._ttl_seconds)
-            self.client.cancellation.is_database_unavailable = is_transient(error)
+            self.client.stop.is_database_unavailable = is_transient(error)
             if self._retry_after_expiry.should_retry(error):
                 self.postpone()
             else:

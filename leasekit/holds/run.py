@@ -7,10 +7,10 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 from leasekit.backends.base import Backend
-from leasekit.holds.cancellation import Cancellation, new_limit_error
 from leasekit.holds.gate import WriteGate
 from leasekit.holds.held import Held
 from leasekit.holds.lease_client import LeaseClient
+from leasekit.holds.stop import StopRecord, new_limit_error
 from leasekit.records.events.logger import get_logger
 from leasekit.records.events.model import describe_success
 from leasekit.util.timer import SharedTimer
@@ -24,13 +24,13 @@ class UserCodeRun:
         self,
         name: str,
         gate: WriteGate | None,
-        cancellation: Cancellation,
+        stop: StopRecord,
         limit_seconds: float | None,
     ) -> None:
         self.output: StagedFile | None = None
         self._name = name
         self._gate = gate
-        self._cancellation = cancellation
+        self._stop = stop
         self._limit_seconds = limit_seconds
         self._created_at = time.monotonic()
         self._limit_at = math.inf
@@ -51,7 +51,7 @@ class UserCodeRun:
                 self._gate.calls.limit_at = self._limit_at
         epoch = self._gate.client.initial_epoch if self._gate else 0
         path = self.output.path if self.output else None
-        held = Held(self._name, epoch, self._cancellation.lost, path)
+        held = Held(self._name, epoch, self._stop.lost, path)
         held._gate = self._gate
         held._end_limit = self._end_limit
         held._keep_output = self.keep_output
@@ -81,7 +81,7 @@ class UserCodeRun:
         """Cancel the work because `limit` has passed, unless it no longer applies."""
         if self._limit_at < math.inf:
             departure = self._gate.find_departure() if self._gate else None
-            self._cancellation.cancel(departure or new_limit_error(self.describe_timeout()))
+            self._stop.cancel(departure or new_limit_error(self.describe_timeout()))
 
     def describe_timeout(self) -> str:
         """Return the reason for a run that has exceeded its limit."""
@@ -108,7 +108,7 @@ class UserCodeRun:
             get_logger().warning("%r ended with %r, so %s", self._name, error, consequence)
 
     def _check_may_publish(self) -> None:
-        self._cancellation.raise_if_cancelled()
+        self._stop.raise_if_cancelled()
         if self._gate:
             self._gate.client.confirm()
 

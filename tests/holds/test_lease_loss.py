@@ -8,7 +8,7 @@ from unittest import mock
 
 from leasekit import hold
 from leasekit.backends.base import clock
-from leasekit.holds.cancellation import Cancellation
+from leasekit.holds.stop import StopRecord
 from leasekit.records.leases import grants
 from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.holds import (
@@ -52,10 +52,10 @@ class LossTest(HoldTestCase):
 
     def test_cancellation_keeps_its_first_reason(self):
         first = LeaseLost("job", 1, 2)
-        cancellation = Cancellation()
+        stop = StopRecord()
         for reason in (first, TimeoutError()):
-            cancellation.cancel(reason)
-        self.assertIs(cancellation.reason, first)
+            stop.cancel(reason)
+        self.assertIs(stop.reason, first)
 
     @slow
     def test_concurrent_confirmations_reacquire_only_once(self):

@@ -13,9 +13,9 @@ from leasekit import Cancelled, add, cancel, coroutines, hold, work
 from leasekit.backends.base import clock
 from leasekit.backends.sqlite.backend import SQLiteBackend
 from leasekit.backends.urls import locate
-from leasekit.holds.cancellation import Cancellation
 from leasekit.holds.lease_client import LeaseClient, acquire
 from leasekit.holds.renewal import RenewalScheduler
+from leasekit.holds.stop import StopRecord
 from leasekit.records.leases import grants
 from tests.support.holds import (
     SHORT_TTL_SECONDS,
@@ -46,7 +46,7 @@ class RenewalTestCase(HoldTestCase):
             closing(backend.session(TIMEOUT_SECONDS)) as session,
             closing(RenewalScheduler(backend, ttl_ms)) as scheduler,
         ):
-            clients = [acquire(session, name, ttl_ms, Cancellation()) for name in names]
+            clients = [acquire(session, name, ttl_ms, StopRecord()) for name in names]
             for client in clients:
                 scheduler.add(client)
             yield clients
@@ -155,7 +155,7 @@ class ReclaimTest(RenewalTestCase):
             clients = []
             for name in "abcde":
                 lease = session.leases.claim(name, "A", now=clock() - 60_000, ttl=10)
-                clients.append(LeaseClient(session, lease, 6000, Cancellation()))
+                clients.append(LeaseClient(session, lease, 6000, StopRecord()))
                 scheduler.add(clients[-1])
             self.wait_until(lambda: all(client.lease.epoch == 2 for client in clients))
             for client in clients:
@@ -168,10 +168,10 @@ class LeaseIndependenceTest(RenewalTestCase):
     def test_losing_one_lease_does_not_affect_the_others(self):
         with self.renewing("revoked", "healthy") as (revoked, healthy):
             cancel("revoked")
-            self.assertTrue(revoked.cancellation.lost.wait(TIMEOUT_SECONDS))
+            self.assertTrue(revoked.stop.lost.wait(TIMEOUT_SECONDS))
             self.wait_for_renewal("healthy")
-        self.assertIsInstance(revoked.cancellation.reason, Cancelled)
-        self.assertIsNone(healthy.cancellation.reason)
+        self.assertIsInstance(revoked.stop.reason, Cancelled)
+        self.assertIsNone(healthy.stop.reason)
 
     def test_permanent_error_on_one_row_does_not_affect_the_others(self):
         with self.renewing("broken", "healthy") as (broken, healthy):
@@ -179,16 +179,16 @@ class LeaseIndependenceTest(RenewalTestCase):
                 "CREATE TRIGGER refuse BEFORE UPDATE ON lease WHEN old.resource = 'broken' "
                 "BEGIN SELECT RAISE(ABORT, 'refused'); END"
             )
-            self.assertTrue(broken.cancellation.lost.wait(TIMEOUT_SECONDS))
+            self.assertTrue(broken.stop.lost.wait(TIMEOUT_SECONDS))
             self.wait_for_renewal("healthy")
-        self.assertIsInstance(broken.cancellation.reason, sqlite3.IntegrityError)
-        self.assertIsNone(healthy.cancellation.reason)
+        self.assertIsInstance(broken.stop.reason, sqlite3.IntegrityError)
+        self.assertIsNone(healthy.stop.reason)
 
     def test_leases_are_renewed_individually_if_their_batch_is_rejected(self):
         with mock.patch.object(grants, "renew_unlocked", side_effect=sqlite3.IntegrityError):
             with self.renewing("a", "b") as clients:
                 self.wait_for_renewal()
-        self.assertEqual([client.cancellation.reason for client in clients], [None, None])
+        self.assertEqual([client.stop.reason for client in clients], [None, None])
 
     def test_blocked_confirmation_does_not_delay_other_leases(self):
         main_thread = threading.current_thread()
@@ -213,8 +213,8 @@ class RenewalFailureTest(RenewalTestCase):
             with self.subTest(repr(error)), self.renewing(*names) as clients:
                 with mock.patch.object(grants, "renew_unlocked", side_effect=error):
                     for client in clients:
-                        self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
-                        self.assertIsInstance(client.cancellation.reason, Exception)
+                        self.assertTrue(client.stop.lost.wait(TIMEOUT_SECONDS))
+                        self.assertIsInstance(client.stop.reason, Exception)
 
     def test_hold_does_not_publish_after_the_thread_died(self):
         with mock.patch.object(grants, "renew", side_effect=MemoryError):
@@ -242,24 +242,24 @@ class RenewalFailureTest(RenewalTestCase):
     def test_outage_cancels_the_work_one_ttl_after_the_expiry(self):
         with mock.patch.object(grants, "renew", side_effect=LOCKED):
             with self.renewing("job", ttl_ms=500) as (client,):
-                self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
+                self.assertTrue(client.stop.lost.wait(TIMEOUT_SECONDS))
                 # The wall clock and the monotonic clock can differ by a tick.
                 self.assertGreater(clock() - client.lease.deadline, 500 - 20)
-        self.assertIs(client.cancellation.reason, LOCKED)
+        self.assertIs(client.stop.reason, LOCKED)
 
     def test_outage_after_a_long_pause_still_gets_a_full_ttl(self):
         with self.renewing("job", ttl_ms=500) as (client,):
             with mock.patch.object(grants, "renew", side_effect=LOCKED):
                 resumed = time.monotonic()
                 with clock_ahead(hours=1, all_threads=True):
-                    self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
+                    self.assertTrue(client.stop.lost.wait(TIMEOUT_SECONDS))
         self.assertGreaterEqual(time.monotonic() - resumed, 0.5)
 
     def test_any_database_error_is_retried_until_the_expiry(self):
         error = sqlite3.OperationalError("unable to open database file")
         with mock.patch.object(grants, "renew", side_effect=error):
             with self.renewing("job") as (client,):
-                self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
+                self.assertTrue(client.stop.lost.wait(TIMEOUT_SECONDS))
                 # The stored deadline is later, by the time that the claim's transaction took.
                 self.assertGreaterEqual(clock(), client.lease.deadline)
 

@@ -238,7 +238,7 @@ class EndOfWorkTest(SqlTestCase):
 
     def test_limit_that_passes_just_before_the_confirmation_is_noticed(self):
         def time_out_and_confirm(client, session, confirm=LeaseClient.confirm_while_running):
-            client.cancellation.cancel(TimeoutError())
+            client.stop.cancel(TimeoutError())
             confirm(client, session)
 
         with mock.patch.object(LeaseClient, "confirm_while_running", time_out_and_confirm):

@@ -68,7 +68,7 @@ class ThreadLease:
             grants.release(session, Lease(name, owner, epoch, 0), None)
         owner = f"turn {turn}/{job.initial_epoch} on {worker_id()}"
         lease, _ = grants.claim(session, name, owner, job.ttl_ms, is_recorded=False)
-        return LeaseClient(session, lease, job.ttl_ms, job.cancellation)
+        return LeaseClient(session, lease, job.ttl_ms, job.stop)
 
     def _stop_renewal(self) -> None:
         """Let the lease expire if the work ends inside the block, as in a generator."""

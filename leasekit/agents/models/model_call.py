@@ -67,7 +67,7 @@ def find_gate() -> WriteGate | None:
 
 def _is_after_work(gate: WriteGate, call: ActiveCall) -> bool:
     is_late = gate.calls.phase >= Phase.WAITING and not call.list_ancestors()
-    return is_late and not gate.client.cancellation.reason and not gate.calls.decision
+    return is_late and not gate.stop.reason and not gate.stop.decision
 
 
 class ModelCall(StepCall):

@@ -65,7 +65,7 @@ class ToolCall(FunctionCall):
             if not self._has_started:
                 task.cancel()
                 if task.was_left_behind and not tool_steps_of(self.gate).has_started(self.step):
-                    self.calls.unfinished = self.calls.unfinished or self._still_running_error()
+                    self.gate.stop.note_unfinished(self._still_running_error())
             if self.thread_id is None:
                 self.end()
 
@@ -95,7 +95,7 @@ class ToolCall(FunctionCall):
         except Exception as error:
             is_late = self.calls.phase >= Phase.WAITING and not self._has_started
             if is_late and not self.list_ancestors():
-                self.calls.unfinished = self.calls.unfinished or self.check_was_awaited()
+                self.gate.stop.note_unfinished(self.check_was_awaited())
             elif error is not self._harmless:
                 self.decide(error)
             else:
@@ -114,7 +114,7 @@ class ToolCall(FunctionCall):
             warn_once(BACKGROUND_WARNING, self.source)
         outer = (each for each in self.list_ancestors() if isinstance(each, ToolCall))
         agent = next((each for each in outer if each.may_repeat and not each._is_awaited), None)
-        if agent and self._has_started and not self.may_repeat and self.calls.failure is None:
+        if agent and self._has_started and not self.may_repeat and self.gate.stop.failure is None:
             warn_once(ABANDONED_WARNING, self.source, agent.source)
         return value
 

@@ -170,7 +170,7 @@ class CallSite:
 
         def check_late_result() -> Exception | None:
             """Once the work has ended, it is too late to store the step as owed."""
-            has_ended = self._gate.client.cancellation.reason or calls.phase is Phase.ENDED
+            has_ended = self._gate.stop.reason or calls.phase is Phase.ENDED
             return unawaited_error(subject) if has_ended and find_unstarted_step() else None
 
         def stop() -> None:

@@ -138,7 +138,7 @@ class ReplayRule:
         while self._must_wait(call.step):
             await call.admit()
             if gate.calls.phase > Phase.RUNNING:  # which admits a nested call, but no other branch
-                return gate.calls.decision or gate.describe_stop()
+                return gate.stop.decision or gate.describe_stop()
             if time.monotonic() >= deadline:
                 return self._depart(consequence, self._acts.list_missing()) or gate.find_departure()
             await call.sleep(POLL_SECONDS)
@@ -210,6 +210,6 @@ class ReplayRule:
 
     def _store_departure(self, session: Session) -> None:
         """Also store what a wait was missing when `limit` or a shutdown ended it."""
-        was_stopped = self._gate.client.cancellation.lost.is_set()
+        was_stopped = self._gate.stop.lost.is_set()
         skipped = self._skipped or (self._acts.list_missing() if was_stopped else [])
         self._acts.store_departure(session, self._caller, skipped)

@@ -96,4 +96,4 @@ class StepCall(ActiveCall):
 
     def is_stopping(self) -> bool:
         """Return whether `held.lost` is set."""
-        return self.gate.client.cancellation.lost.is_set()
+        return self.gate.stop.lost.is_set()

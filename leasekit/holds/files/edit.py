@@ -13,7 +13,6 @@ from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.errors import Cancelled, Changed
-from leasekit.holds.cancellation import Cancellation
 from leasekit.holds.files import copies
 from leasekit.holds.files.durability import sync_where_possible, syncing
 from leasekit.holds.files.paths import describe_wal
@@ -30,6 +29,7 @@ from leasekit.holds.files.swap import (
 from leasekit.holds.held import Held
 from leasekit.holds.hold import HoldContextManager
 from leasekit.holds.lease_client import LeaseClient
+from leasekit.holds.stop import StopRecord
 from leasekit.util.durations import check_times, wait_seconds
 from leases import raise_if_interrupt, suppress_errors
 
@@ -248,8 +248,8 @@ class StagedEdit(StagedFile):
             )
 
 
-class EditCancellation(Cancellation):
-    """The stop request for an edit, which can still be published after a takeover."""
+class EditStopRecord(StopRecord):
+    """The record of an edit, which can still be published after a takeover."""
 
     def cancel(self, reason: Exception) -> None:
         """Stop the edit only for an explicit cancellation or the time limit."""
@@ -260,7 +260,7 @@ class EditCancellation(Cancellation):
 class EditContextManager(HoldContextManager):
     """The context manager that `edit` returns. Entering it yields a `HeldCopy`."""
 
-    alarm = EditCancellation
+    alarm = EditStopRecord
     output: StagedEdit
 
     def __enter__(self) -> HeldCopy:
@@ -285,8 +285,8 @@ class EditContextManager(HoldContextManager):
             super().confirm()
         except Exception as reason:
             raise_if_interrupt(reason)
-            self._cancellation.cancel(reason)
-        self._cancellation.raise_if_cancelled()
+            self._stop.cancel(reason)
+        self._stop.raise_if_cancelled()
 
     def finish(self) -> None:
         """Publish the edited copy. Leaving the block calls this; `edit` lists the exceptions."""

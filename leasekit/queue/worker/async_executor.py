@@ -85,7 +85,7 @@ class AsyncExecutor:
     def _check_task(self, attempt: Attempt) -> Exception | None:
         """A handler or a hook can return although its task was cancelled, before `run` notices."""
         if self._waiter.cancelled() and self._sentinel.cancelled():
-            attempt.client.cancellation.is_interrupted = True
+            attempt.stop.is_interrupted = True
         task = asyncio.current_task(self._loop)  # its frames must not keep it, in a reference cycle
         will_cancel = getattr(task, "_must_cancel", False)  # no public method predicts that
         return RuntimeError("the handler has cancelled its own task") if will_cancel else None

@@ -17,12 +17,12 @@ from leasekit.backends.shared_session import SharedSession
 from leasekit.errors import EffectUnknown, Taken
 from leasekit.holds.backlog import Backlog
 from leasekit.holds.calls import Phase
-from leasekit.holds.cancellation import Cancellation
 from leasekit.holds.gate import WriteGate
 from leasekit.holds.held import Held
 from leasekit.holds.lease_client import LeaseClient, acquire
 from leasekit.holds.renewal import RenewalScheduler
 from leasekit.holds.run import UserCodeRun, open_output
+from leasekit.holds.stop import Cause, StopRecord
 from leasekit.queue.worker import exits
 from leasekit.queue.worker.exits import HandlerExit
 from leasekit.queue.worker.faults import SHORTAGE_REASON, FaultWatch
@@ -79,14 +79,15 @@ class Attempt:
         claimed: The job, as the claim stored it.
         client: Its lease, which the worker renews until `ending` or `close`.
         held: What the handler receives.
-        verdict: None until it is fixed.
+        stop: Why the handler must stop or cannot succeed.
         exit: How the handler ended, or None while it runs. It can outlast a timeout.
-        error: The exception to log if the attempt counts as a failure.
+        verdict: What follows from those two. None until it is fixed.
+        conclusion: What the worker records: the verdict, or why the output was not published. Its
+            exception is logged if the attempt counts as a failure.
         failure_note: Text to append to the reason in that case.
         is_pending: Whether the executor has accepted the handler, but could not start it yet.
         is_uncounted: Whether the worker has recorded the `provisional_ending`.
         calls: The effects, tools and checkpoints of the handler.
-        conclusion: What the worker records: the verdict, or why the output was not published.
     """
 
     held: Held
@@ -97,26 +98,23 @@ class Attempt:
         self.claimed = claim.job
         self.verdict: Verdict | None = None
         self.exit: HandlerExit | None = None
-        self.error: BaseException | None = None
+        self.conclusion: HandlerExit | None = None
         self.failure_note = ""
         self.is_pending = False
         self.is_uncounted = False
-        self.conclusion: Verdict | None = None
         self._verdict_lock = threading.Lock()
         self._payload = claim.payload
         self._store = store
         self._worker = worker
         self._settings = settings = worker.settings
-        self._cancellation = Cancellation()
-        self.client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
+        self.stop = StopRecord()
+        self.client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self.stop)
         session = worker.shared_session
         self._gate = WriteGate(self.client, session, worker.scheduler, "job", worker.backlog)
         self._gate.report_blockage = blocked.ReasonWriter(claim.job, session).report
         self.calls = self._gate.calls
         self.calls.stop_at = lambda: worker.stop_at
-        self._user_code = UserCodeRun(
-            self.name, self._gate, self._cancellation, settings.limit_seconds
-        )
+        self._user_code = UserCodeRun(self.name, self._gate, self.stop, settings.limit_seconds)
         self._cleanup = ExitStack()  # of the output file and the timer
 
     # ---- Starting
@@ -167,7 +165,7 @@ class Attempt:
         output.index = pattern.index
         output.warn = self._worker.reporter.warning
 
-        file_client = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
+        file_client = acquire(session, output.resource, self._settings.ttl_ms, self.stop)
         self._cleanup.callback(file_client.release)
         if self.client.lease.deadline <= clock():
             # Another worker may have completed the job during a pause. If this one then crashed, no
@@ -215,26 +213,26 @@ class Attempt:
     def _keep_failure(self) -> None:
         """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""
         with self._verdict_lock:
-            if self.verdict is None and (failure := self.calls.failure) is not None:
+            if self.verdict is None and (failure := self.stop.failure) is not None:
                 self.verdict = self._judge(exits.raised(failure))
 
     def interrupt(self) -> None:
         """Ask the handler to stop, unless it is committing. The lease is renewed meanwhile."""
         if self.seconds_to_commit() <= 0:
             self._keep_failure()
-            self._cancellation.is_interrupted = True
+            self.stop.is_interrupted = True
             self.calls.advance(Phase.STOPPING)
-            self._cancellation.lost.set()
+            self.stop.lost.set()
 
     def end(self, handler_exit: HandlerExit) -> Verdict:
         """Note how the handler ended, and return the verdict that stands."""
         self._gate.end()
         kind = handler_exit.verdict.kind
         is_stopping = kind is VerdictKind.STOPPED or handler_exit.stops_worker
-        if self.calls.decision is not None and not is_stopping:
-            handler_exit = exits.raised(self.calls.decision)
-        elif self.calls.unfinished and kind is VerdictKind.SUCCEEDED:
-            handler_exit = exits.raised(self.calls.unfinished)
+        has_returned = kind is VerdictKind.SUCCEEDED
+        error = self.stop.replacement(has_returned=has_returned, stops_worker=is_stopping)
+        if error is not None:
+            handler_exit = exits.raised(error)
         has_failed = handler_exit.verdict.kind is VerdictKind.FAILED and not is_stopping
         if has_failed and self._worker.faults.explains_failure():
             handler_exit = HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
@@ -248,43 +246,44 @@ class Attempt:
         self._keep_failure()
         with self._verdict_lock:
             if self.exit is None and self.seconds_to_commit() <= 0:
-                self.verdict = self.verdict or self._judge(None)
+                self.verdict = self.verdict or self._judge_timeout()
                 self._user_code.expire()
             return self.exit is None
 
-    def _judge(self, handler_exit: HandlerExit | None) -> Verdict:
-        """Return the verdict on a handler that has ended or, without an exit, reached its limit.
+    def _judge(self, handler_exit: HandlerExit) -> Verdict:
+        """Return the verdict on a handler that has ended."""
+        own, error, _ = handler_exit
+        reason = self.stop.reason
+        match self.stop.classify(error, own):
+            case Cause.REQUEST:
+                return own
+            case Cause.SHUTDOWN:
+                return exits.stopped().verdict
+        if self.was_stopped_by_outage() or self._gate.is_outage(error):
+            note = OWN_LOCK_NOTE if is_locked_file(reason or error) else ""
+            return Verdict(VerdictKind.OUTAGE, f"{reason or error}{note}")
+        return Verdict(VerdictKind.FAILED, describe_exception(reason)) if reason else own
 
-        A handler that saw `held.lost` can return early or fail in any way, so the reason for that
-        event takes precedence, unless the handler had already given up or postponed its job.
-        """
-        cause = self._cancellation.reason
-        if handler_exit and handler_exit.verdict == self.calls.requested_verdict:
-            return handler_exit.verdict
-        if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
-            return handler_exit.verdict
-        if self._cancellation.is_interrupted:
+    def _judge_timeout(self) -> Verdict:
+        """Return the verdict on a handler that has reached its limit, and has not ended."""
+        cause = self.stop.classify(None)
+        if cause is Cause.SHUTDOWN:
             return exits.stopped().verdict
-        if handler_exit is None:
-            if self.is_pending:
-                return Verdict(VerdictKind.LOOP_BLOCKED, "the event loop is blocked")
-            if not cause and (departure := self._gate.find_departure()):
-                return exits.raised(departure).verdict
-            if self._gate.is_waiting() or self.was_stopped_by_outage():
-                return Verdict(VerdictKind.TIMED_OUT_IN_OUTAGE, HELD_UP_TEXT)
-            if self._gate.lock_waits.is_waiting() and not cause:
-                return exits.blocked(LIMIT_PASSED).verdict
-            own = Verdict(VerdictKind.TIMED_OUT, self._user_code.describe_timeout())
-        else:
-            own, error, _ = handler_exit
-            if self.was_stopped_by_outage() or self._gate.is_outage(error):
-                note = OWN_LOCK_NOTE if is_locked_file(cause or error) else ""
-                return Verdict(VerdictKind.OUTAGE, f"{cause or error}{note}")
-        return Verdict(VerdictKind.FAILED, describe_exception(cause)) if cause else own
+        if self.is_pending:
+            return Verdict(VerdictKind.LOOP_BLOCKED, "the event loop is blocked")
+        if cause is Cause.OWN and (departure := self._gate.find_departure()):
+            return exits.raised(departure).verdict
+        if self._gate.is_waiting() or self.was_stopped_by_outage():
+            return Verdict(VerdictKind.TIMED_OUT_IN_OUTAGE, HELD_UP_TEXT)
+        if cause is not Cause.OWN and (reason := self.stop.reason):
+            return Verdict(VerdictKind.FAILED, describe_exception(reason))
+        if self._gate.lock_waits.is_waiting():
+            return exits.blocked(LIMIT_PASSED).verdict
+        return Verdict(VerdictKind.TIMED_OUT, self._user_code.describe_timeout())
 
     def was_stopped_by_outage(self) -> bool:
         """Return whether the lease could not be renewed, or was then lost, because of an outage."""
-        reason = self._cancellation.reason
+        reason = self.stop.reason
         if isinstance(reason, LeaseLost):
             return self._worker.outage.last_error_ms >= self.client.renewed_at_ms
         return reason is not None and is_transient(reason)
@@ -294,10 +293,10 @@ class Attempt:
     def conclude(self) -> None:
         """Publish the output of a success, or else discard it. This sets `conclusion`."""
         verdict = self.verdict or self.end(exits.stopped())
-        cause = self._cancellation.reason
+        reason = self.stop.reason
         error = self.exit.error if self.exit else None
-        if error is None or error is cause:  # a traceback says nothing about `limit`
-            error = None if isinstance(cause, TimeoutError) else cause
+        if error is None or error is reason:  # a traceback says nothing about `limit`
+            error = None if isinstance(reason, TimeoutError) else reason
         try:
             if verdict.kind is VerdictKind.SUCCEEDED:
                 verdict, error, _ = self._publish(verdict)
@@ -305,8 +304,8 @@ class Attempt:
             verdict, error, _ = exits.stopped(interrupt)
             raise
         finally:
-            self.conclusion, self.error = verdict, error
-            self._clean_up(verdict)
+            self.conclusion = HandlerExit(verdict, error)
+            self._clean_up(verdict, error)
 
     def _publish(self, success: Verdict) -> HandlerExit:
         """Replace the output file, if there is one. Describe the success, or what prevented it."""
@@ -330,15 +329,15 @@ class Attempt:
             self._check_is_latest(self._store.find(self.name))
         raise_if_intent_is_open(self._store.session, self.name)
 
-    def _clean_up(self, conclusion: Verdict) -> None:
+    def _clean_up(self, conclusion: Verdict, error: BaseException | None) -> None:
         """Remove the staging directory now, because the worker can die while it waits to record.
 
         After a failure, the output file stays leased, so that `decide` can recognize a takeover.
         """
         if conclusion.kind is VerdictKind.STOPPED:
-            self._cancellation.lost.set()  # for any thread that the handler has left running
-            if self.error:
-                self._user_code.warn_if_discarded(self.error)
+            self.stop.lost.set()  # for any thread that the handler has left running
+            if error:
+                self._user_code.warn_if_discarded(error)
         if conclusion.kind in (VerdictKind.SUCCEEDED, VerdictKind.STOPPED):
             self._cleanup.close()
         elif self._user_code.output:
@@ -358,7 +357,7 @@ class Attempt:
         """Stop renewal, which could claim a released lease again, and return what to record."""
         output = self._user_code.output
         has_returned = self.verdict is not None and self.verdict.kind is VerdictKind.SUCCEEDED
-        verdict = self.conclusion or exits.stopped().verdict
+        verdict, error, _ = self.conclusion or exits.stopped()
         if verdict.kind is VerdictKind.STOPPED and (departure := self._gate.find_departure()):
             verdict = Verdict(VerdictKind.STOPPED_OFF_PATH, f"{STOPPED_DETAIL}: {departure}")
         return Ending(
@@ -369,20 +368,19 @@ class Attempt:
             output.client.stop_renewal() if output and output.client else None,
             self._user_code.published_name(),
             self.failure_note,
-            format_traceback(self.error),
-            has_returned or isinstance(self.calls.unfinished, EffectUnknown),  # found for a hook
+            format_traceback(error),
+            has_returned or isinstance(self.stop.unfinished, EffectUnknown),  # found for a hook
         )
 
     def close(self) -> None:
         """Release the output file. Unless the ending was recorded, the job's lease expires."""
         self.client.stop_renewal()
         self._cleanup.close()
-        # Free the handler's local variables, which its exceptions keep in reference cycles.
-        self.error = self.calls.decision = self.calls.failure = self.calls.unfinished = None
+        if self.conclusion:
+            self.conclusion = HandlerExit(self.conclusion.verdict)
         if self.exit and self.exit.error is not None and not self.exit.stops_worker:
             self.exit = HandlerExit(self.exit.verdict)
-        if reason := self._cancellation.reason:  # the handler's calls may have raised it
-            reason.__traceback__ = reason.__context__ = None
+        self.stop.free_exceptions()
 
 
 def _describe_setup_error(error: Exception) -> HandlerExit:

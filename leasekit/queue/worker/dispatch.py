@@ -67,11 +67,9 @@ async def _finish(held: Held, error: BaseException | None, *, is_async: bool) ->
     """
     gate = gate_of(held)
     await gate.finish(error, is_async=is_async)
-    if isinstance(request := gate.calls.decision or error, (GiveUp, Retry)):
-        cancellation = gate.client.cancellation
-        if not (cancellation.reason or cancellation.is_interrupted):  # either could be its cause
-            gate.calls.requested_verdict = exits.raised(request).verdict
-    gate.raise_decision(error)
+    if isinstance(request := gate.stop.decision or error, (GiveUp, Retry)):
+        gate.stop.request(exits.raised(request).verdict)
+    gate.stop.raise_decision(error)
 
 
 async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]:
@@ -89,9 +87,9 @@ async def _exit_arguments(held: Held, *, is_async: bool) -> tuple[Any, Any, Any]
         row, fence = read_lease_and_fence(session, held.name)
         latest = session.read((IS_LATEST_ATTEMPT, {"name": held.name, "epoch": held.epoch}))
         if not latest.results[0] or fence > client.lease.epoch:
-            calls.unfinished = loss_error(client.lease, row)
+            gate.stop.unfinished = loss_error(client.lease, row)
         elif intents := list_open_intents(session, held.name):
-            calls.unfinished = EffectUnknown(*intents[0])
+            gate.stop.unfinished = EffectUnknown(*intents[0])
 
     may_have_expired = client.renewed_at_ms + client.ttl_ms <= clock()
     may_have_intent = held.epoch > 1 or calls.has_failed_call or calls.active

@@ -4,7 +4,7 @@ import math
 from typing import NamedTuple
 
 from leasekit.errors import EffectResultUnavailable, GiveUp, Retry, is_final
-from leasekit.holds.cancellation import is_limit_error
+from leasekit.holds.stop import is_limit_error
 from leasekit.records.events.exceptions import describe_exception, walk_exceptions
 from leasekit.records.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
 from leasekit.records.jobs.lock_waits import Blockage, find_blockage

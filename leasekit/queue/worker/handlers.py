@@ -17,7 +17,6 @@ from types import FrameType
 from typing import Final
 
 from leasekit.errors import GiveUp, Retry, mark_final
-from leasekit.holds.calls import Calls
 from leasekit.holds.held import Held
 from leasekit.queue.worker import exits
 from leasekit.queue.worker.attempt import Attempt
@@ -75,15 +74,16 @@ def run_handler(function: Callable[[Held], object], held: Held) -> HandlerExit:
 def end_handler(attempt: Attempt, handler_exit: HandlerExit) -> None:
     """Pass a handler's exit to its attempt, and warn if a shutdown discards its result."""
     is_requeued = attempt.end(handler_exit).kind is VerdictKind.STOPPED
-    if is_requeued and (reason := _describe_discarded(attempt.calls, handler_exit)):
+    if is_requeued and (reason := _describe_discarded(attempt, handler_exit)):
         get_logger().warning("%s will run again, because %s", quoted(attempt.name), reason)
 
 
-def _describe_discarded(calls: Calls, handler_exit: HandlerExit) -> str:
+def _describe_discarded(attempt: Attempt, handler_exit: HandlerExit) -> str:
+    calls, stop = attempt.calls, attempt.stop
     if calls.committing_since >= calls.started_at:
         return HOOK_INTERRUPTED
-    errors = calls.decision, *walk_exceptions(handler_exit.error)
-    is_requested = calls.requested_verdict or handler_exit.verdict.kind is VerdictKind.GAVE_UP
+    errors = stop.decision, *walk_exceptions(handler_exit.error)
+    is_requested = stop.requested_verdict or handler_exit.verdict.kind is VerdictKind.GAVE_UP
     if is_requested or any(isinstance(error, (GiveUp, Retry)) for error in errors):
         return REQUEST_DISCARDED
     return RETURNED_LATE if handler_exit.verdict.kind is VerdictKind.SUCCEEDED else ""

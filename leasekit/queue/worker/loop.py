@@ -508,7 +508,8 @@ class Worker:
                 has_failed = verdict is not None and events[0].kind in ERROR_KINDS
                 for event in events[:-1]:
                     self.reporter.event(event)
-                self.reporter.event(events[-1], message, attempt.error if has_failed else None)
+                error = attempt.conclusion.error if has_failed and attempt.conclusion else None
+                self.reporter.event(events[-1], message, error)
 
     def _count_final(self, job: JobRecord) -> None:
         if job.state in FINAL_KINDS:

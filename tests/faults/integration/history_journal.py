@@ -65,9 +65,9 @@ class Journal:
             self.write("release_failed", name=client.lease.resource, epoch=client.initial_epoch)
 
         def observed_release(client, *arguments):
-            was_unavailable = client.cancellation.is_database_unavailable
+            was_unavailable = client.stop.is_database_unavailable
             release(client, *arguments)
-            if was_unavailable or client.cancellation.is_database_unavailable:
+            if was_unavailable or client.stop.is_database_unavailable:
                 note_failure(client)
 
         def observed_try(client, *arguments):

@@ -102,9 +102,9 @@ class HoldHistoryTest(HistoryTestCase):
     @slow
     def test_hold_that_is_cancelled_while_it_waits_for_its_output_is_skipped(self):
         def cancel_and_wait(seconds):
-            if not manager._cancellation.lost.is_set():
+            if not manager._stop.lost.is_set():
                 cancel("a")
-                self.assertTrue(manager._cancellation.lost.wait(TIMEOUT_SECONDS))
+                self.assertTrue(manager._stop.lost.wait(TIMEOUT_SECONDS))
             time.sleep(seconds)
 
         manager = hold("a", output=self.file, ttl=0.5, wait=1)
