@@ -1,6 +1,5 @@
 """Add jobs in the application's transaction, with the statements that `leasekit.add` uses."""
 
-import os
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
@@ -12,13 +11,14 @@ from leasekit.backends.retry import ConflictLimit
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
-from leasekit.records.jobs.schema import EFFECT_TABLE, check_version
+from leasekit.records.jobs.schema import EFFECT_TABLE, VERSION, check_version
+from leasekit.records.migrations import describe_old_version
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
 
 MAX_PIECE_NAMES: Final = 500  # each is a parameter, of which a statement can have only so many
 SAVEPOINT: Final = "leases_add"
-# The table of effects came with the queue's current version.
+# A queue without the table of effects must be migrated, so it counts as missing.
 LOCK_SQLITE: Final = f"DELETE FROM main.{EFFECT_TABLE} WHERE 0"
 LIST_SCHEMAS: Final = f"""
 SELECT CAST(nspname AS text), pg_table_is_visible(queue.oid)
@@ -29,7 +29,9 @@ WHERE relname = '{QUEUE_TABLE}' AND EXISTS (
 )
 """
 SERVER_NOW: Final = "CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)"
-ADVICE: Final = "to create or migrate it, call leasekit.add(db=...) once, without a name"
+ADVICE: Final = (
+    "to create or migrate it, run `leases migrate`, or call leasekit.add(db=...) without a name"
+)
 
 _NumberedName = tuple[str, int]
 
@@ -54,7 +56,7 @@ async def add(
         for start in range(0, len(names), MAX_PIECE_NAMES):
             piece = [(name, 0) for name in names[start : start + MAX_PIECE_NAMES]]
             rows = await _bind_piece(adapter, piece, options, prefix, None)(sql.LIST_DIFFERING_JOBS)
-            refuse_conflicts(options, (_decode(row) for row in rows if row[1] is not None))
+            refuse_conflicts(options, (row for row in rows if row[1] is not None))
     await adapter.execute(f"SAVEPOINT {SAVEPOINT}", {})
     try:
         count = await _add_names(adapter, names, options, prefix)
@@ -140,16 +142,14 @@ async def _add_piece(
             count += len(await run(f"{insert} RETURNING 1"))
             try:
                 if count < len(jobs):
-                    refuse_conflicts(options, map(_decode, await run(sql.LIST_DIFFERING_JOBS)))
-            except TransactionConflict:  # a job was just forgotten, unless the queue was migrated
-                check_version((await run("SELECT max(version) FROM {schema}leases_schema"))[0][0])
+                    refuse_conflicts(options, await run(sql.LIST_DIFFERING_JOBS))
+            except TransactionConflict:  # a job was just forgotten, unless the version differs
+                ((version,),) = await run("SELECT max(version) FROM {schema}leases_schema")
+                check_version(version)
+                if version not in (None, VERSION):
+                    raise ValueError(describe_old_version(version)) from None
                 raise
             return count
-
-
-def _decode(row: Row) -> Row:
-    """Decode the bytes that psycopg returns if the client's encoding is SQL_ASCII."""
-    return tuple(os.fsdecode(value) if isinstance(value, bytes) else value for value in row)
 
 
 async def _lock_sqlite_queue(adapter: Adapter) -> str:
@@ -169,7 +169,7 @@ async def _lock_sqlite_queue(adapter: Adapter) -> str:
 
 async def _find_server_queue(adapter: Adapter, schema: str | None) -> str:
     """Return the prefix of the queue's tables, without an error that would end the transaction."""
-    is_visible: dict[str, bool] = dict(map(_decode, await adapter.execute(LIST_SCHEMAS, {})))
+    is_visible: dict[str, bool] = dict(await adapter.execute(LIST_SCHEMAS, {}))
     if schema is None and any(is_visible.values()):
         return ""
     if schema is not None and schema in is_visible:

@@ -60,6 +60,7 @@ DIALECT: Final = Dialect(
     ascii_length="length",
     greatest="max",
     tables="sqlite_master",
+    queue_columns="pragma_table_info('leases_queue')",
     can_write="TRUE",
     can_create="TRUE",
     # A write transaction locks the whole database.
@@ -367,6 +368,9 @@ class SQLiteTransaction:
         """Run DDL."""
         for statement in statements:
             self._connection.execute(render_sql(statement))
+
+    def flush(self) -> None:
+        """Do nothing, because no statement is deferred."""
 
     def execute(self, statement: str, parameters: Parameters) -> None:
         """Run a statement that may change any number of rows."""

@@ -53,7 +53,7 @@ class RenewalThreadTest(RenewalTest):
                 await asyncio.sleep(0.1)
 
         add(*names)
-        worker = coroutines.work(handler, ttl=TTL_SECONDS, together=len(names))
+        worker = coroutines.work(handler, ttl=TTL_SECONDS, concurrency=len(names))
         with ThreadPoolExecutor(1) as pool:
             given_up = pool.submit(asyncio.run, worker)
             try:
