@@ -135,8 +135,13 @@ class LeaseClient:
                 raise loss_error(lease, row)
             if remaining_ms > 0:
                 return lease._replace(deadline=asked_at + remaining_ms)
+            if self._is_released:  # by a signal handler that has ended the hold during this call
+                raise self.describe_end()
             if claimed := grants.reclaim(session, [lease], self.ttl_ms):
-                return claimed[0]
+                if not self._is_released:
+                    return claimed[0]
+                grants.release(session, claimed[0], None)
+                raise self.describe_end()
 
     def describe_loss(self) -> LeaseLost:
         """Read the latest epoch, and return the exception that reports the lease as lost."""
