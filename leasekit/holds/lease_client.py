@@ -7,19 +7,19 @@ from functools import partial
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Session, clock, worker_id
 from leasekit.backends.retry import retry_briefly
-from leasekit.holds.cancellation import Cancellation
+from leasekit.holds.stop import StopRecord
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import EventKind, NewEvent
 from leasekit.records.leases import grants
 from leasekit.records.leases.rules import is_current, is_same_grant, loss_error
-from leases import Lease, LeaseLost, Leases, scoped, suppress_errors
+from leases import Lease, LeaseLost, scoped, suppress_errors
 
 
 class LeaseClient:
     """Makes the database calls for one lease, on the working thread and the renewal thread.
 
-    An expired lease is not necessarily lost. The client claims it again, and if the new epoch is
-    exactly one higher, no other worker held it in between.
+    An expired lease is not necessarily lost. The client claims it again with the next epoch,
+    unless another worker has held it in between.
 
     Attributes:
         lease: The current lease. Its epoch rises each time it is claimed again. Renewals extend
@@ -27,17 +27,15 @@ class LeaseClient:
         initial_epoch: The epoch that the work sees as `held.epoch`.
         renewed_at_ms: When the lease was last granted or renewed in that epoch, by `clock`.
         ttl_ms: The duration of the lease.
-        cancellation: Stops the work if the lease is lost.
+        stop: Why the work must stop, for example because this lease is lost.
         busy_timeout_seconds: How long one call waits for the database.
     """
 
-    def __init__(
-        self, session: Session, lease: Lease, ttl_ms: int, cancellation: Cancellation
-    ) -> None:
+    def __init__(self, session: Session, lease: Lease, ttl_ms: int, stop: StopRecord) -> None:
         self.lease = lease
         self.initial_epoch = lease.epoch
         self.renewed_at_ms = lease.deadline - ttl_ms
-        self.cancellation = cancellation
+        self.stop = stop
         self.busy_timeout_seconds = session.busy_timeout_seconds
         self._session = session
         self.ttl_ms = ttl_ms
@@ -49,12 +47,12 @@ class LeaseClient:
 
     def needs_renewal(self) -> bool:
         """Return False once the work has ended or has been cancelled."""
-        return not self._is_stopped and self.cancellation.reason is None
+        return not self._is_stopped and self.stop.reason is None
 
     def confirm(self) -> None:
         """Verify the lease, and claim it again if it has expired. Raise LeaseLost if it is lost."""
         with self._reclaim_lock, self.usable_session() as session:
-            self._confirm(session.leases)
+            self._confirm(session)
 
     def confirm_while_running(self, session: Session) -> None:
         """Like `confirm`, for a thread that can outlive the work and has its own `session`.
@@ -62,10 +60,10 @@ class LeaseClient:
         It never claims a released lease again.
         """
         with self._reclaim_lock:
-            self.cancellation.raise_if_cancelled()
+            self.stop.raise_if_cancelled()
             if self._is_stopped:
                 raise self.describe_end()
-            self._confirm(session.leases)
+            self._confirm(session)
 
     def new_event(self, kind: EventKind, detail: str) -> NewEvent:
         """Return an event of the attempt that holds this lease."""
@@ -90,74 +88,71 @@ class LeaseClient:
         finally:
             self._reclaim_lock.release()
 
-    def renew_or_reclaim(self, table: Leases) -> Lease | None:
-        """Extend the lease through the renewal thread's `table`. Raise LeaseLost if it is lost.
+    def renew_or_reclaim(self, session: Session) -> Lease | None:
+        """Extend the lease through the renewal thread's `session`. Raise LeaseLost if it is lost.
 
         Return None if `try_lock` fails, or if the work has completed the lease itself.
         """
         with self.try_lock() as is_locked:
             if not is_locked:
                 return None
-            if renewed := table.renew(self.lease, now=clock(), ttl=self.ttl_ms):
+            if renewed := grants.renew(session, self.lease, self.ttl_ms):
                 return renewed
-            row = table.get(self.lease.resource)
-            if row and is_same_grant(row, self.lease) and row.result is not None:
+            row, _ = grants.read_lease(session, self.lease.resource)
+            if is_same_grant(row, self.lease) and row.result is not None:
                 self._is_stopped = True
                 return None
-            self._confirm(table)
+            self._confirm(session)
             return self.lease
 
-    def _confirm(self, table: Leases) -> None:
+    def _confirm(self, session: Session) -> None:
         if self._is_confirming:
-            self._confirm_without_claiming(table)
+            self._confirm_without_claiming(session)
             return
         try:
             self._is_confirming = True
-            self._confirm_or_reclaim(table)
+            self.lease = self._confirm_or_reclaim(session, self.lease)
         finally:
             self._is_confirming = False
 
-    def _confirm_without_claiming(self, table: Leases) -> None:
+    def _confirm_without_claiming(self, session: Session) -> None:
         """Serve a signal handler that has interrupted `_confirm`.
 
         If either call claimed the lease again, the other could take that for a takeover.
         """
-        row = table.get(self.lease.resource)
-        if row is None or not is_current(row, self.lease) or row.deadline <= clock():
+        row, remaining_ms = grants.read_lease(session, self.lease.resource)
+        if not is_current(row, self.lease) or remaining_ms <= 0:
             raise RuntimeError(
                 f"cannot confirm the lease on {self.lease.resource!r} in a signal handler or a "
                 "finalizer: it has expired or changed during the interrupted call"
             )
 
-    def _confirm_or_reclaim(self, table: Leases) -> None:
-        lease = self.lease
-        while True:
-            # Read first. A blind claim could end the expired lease of a paused successor.
-            row = table.get(lease.resource)
-            if row is None or not is_current(row, lease):
+    def _confirm_or_reclaim(self, session: Session, lease: Lease) -> Lease:
+        while True:  # a takeover, or a delayed renewal of our own, can make the claim fail
+            asked_at = clock()
+            row, remaining_ms = grants.read_lease(session, lease.resource)
+            if not is_current(row, lease):
                 raise loss_error(lease, row)
-            now = clock()
-            if row.deadline > now:
-                self.lease = lease._replace(deadline=row.deadline)
-                return
-            # Do not seal the sink, because the work still writes with its initial epoch.
-            claimed = table.claim(lease.resource, lease.owner, now=now, ttl=self.ttl_ms)
-            if claimed and claimed.epoch == lease.epoch + 1:
-                self.lease = claimed
-                return
-            if claimed:  # another worker held the lease between the read and the claim
-                table.release(claimed, now=now)
-            # Read again: a delayed renewal of our own can also make the claim fail.
+            if remaining_ms > 0:
+                return lease._replace(deadline=asked_at + remaining_ms)
+            if self._is_released:  # by a signal handler that has ended the hold during this call
+                raise self.describe_end()
+            if claimed := grants.reclaim(session, [lease], self.ttl_ms):
+                if not self._is_released:
+                    return claimed[0]
+                grants.release(session, claimed[0], None)
+                raise self.describe_end()
 
     def describe_loss(self) -> LeaseLost:
         """Read the latest epoch, and return the exception that reports the lease as lost."""
         with self.usable_session() as session:
-            return loss_error(self.lease, session.leases.get(self.lease.resource))
+            row, _ = grants.read_lease(session, self.lease.resource)
+        return loss_error(self.lease, row)
 
     def abandon(self, reason: Exception) -> None:
         """Stop renewing a lease that cannot be kept, and cancel the work."""
         self._is_stopped = True
-        self.cancellation.cancel(reason)
+        self.stop.cancel(reason)
 
     def stop_renewal(self) -> Lease:
         """Stop renewing, and return the lease once the renewal thread cannot claim it again."""
@@ -168,7 +163,7 @@ class LeaseClient:
     def release(self, ending: NewEvent | None = None) -> None:
         """Release the lease and record `ending`. If the database fails, the lease expires."""
         self.stop_renewal()
-        if self._is_released or self.cancellation.is_database_unavailable:
+        if self._is_released or self.stop.is_database_unavailable:
             return
         self._is_released = True
         with suppress_errors(Exception):
@@ -185,9 +180,7 @@ class LeaseClient:
         return closing(self._session.backend.session(self.busy_timeout_seconds))
 
 
-def acquire(
-    session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
-) -> LeaseClient:
+def acquire(session: Session, resource: str, ttl_ms: int, stop: StopRecord) -> LeaseClient:
     """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed.
 
     The history records the claim, unless it is that of an output file.
@@ -197,7 +190,7 @@ def acquire(
     lease, event = retry_briefly(claim, session.busy_timeout_seconds)
     if is_recorded:
         log_event(event)
-    return LeaseClient(session, lease, ttl_ms, cancellation)
+    return LeaseClient(session, lease, ttl_ms, stop)
 
 
 def busy_timeout_seconds(ttl_ms: int) -> float:

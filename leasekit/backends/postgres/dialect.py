@@ -33,6 +33,7 @@ DIALECT: Final = Dialect(
     now=MILLISECONDS.format("statement_timestamp"),
     clock=CLOCK,
     ascii_length="octet_length",  # which does not read the value
+    greatest="greatest",
     tables=f'({_TABLES}) AS "all"',
     queue_columns=f'({_QUEUE_COLUMNS}) AS "all"',
     can_write=" AND ".join(
@@ -50,7 +51,6 @@ DIALECT: Final = Dialect(
     from_names=f"FROM {_NAMES}",
     in_names=f"IN (SELECT added.name FROM {_NAMES})",
 )
-READ_CLOCK: Final = "SELECT {clock}"
 # If a compare-and-swap misses a row, a division by zero aborts the transaction before the COMMIT
 # in the same round trip.
 REQUIRE_CHANGES: Final = f"""{MARK}
