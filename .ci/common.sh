@@ -63,7 +63,7 @@ install_postgres() {
 
 install_etcd() { { has etcd && has etcdctl; } || apt_install etcd-server etcd-client; }
 
-# Print a Python's version, such as 3.11 or 3.14t; print nothing if it is missing or lacks sqlite3.
+# Print a Python's version, such as 3.15 or 3.15t; print nothing if it is missing or lacks sqlite3.
 version_of() {
     "$1" -c 'import sqlite3, sys; print("%d.%d" % sys.version_info[:2] + sys.abiflags)' 2> /dev/null || true
 }

@@ -1,7 +1,7 @@
 # Helpers that install Python packages into the virtual environment in $bin.
 
 PINS=.ci/constraints.txt
-PINNED_PYTHON=3.11 # another version can require other packages, or lack a pinned release
+PINNED_PYTHON=3.15 # another version can require other packages, or lack a pinned release
 
 # Unlike options, the variables also reach the pip that installs a build backend, and the commands
 # that stages take from the manual. pip splits them at spaces, which a URL does not contain.

@@ -2,7 +2,7 @@
 
 # check_store SERVER: run the contract tests and the experiment on postgres, etcd3 or mixed.
 check_store() {
-    local store=(--store "examples/${1%3}_leases.py") on=("$bin/python" -m tools.servers "$1" -- "$bin/python")
+    local store=(--store "leasekit.${1%3}") on=("$bin/python" -m tools.servers "$1" -- "$bin/python")
     heading "$1: contract tests and experiment"
     "${on[@]}" test_leases.py "${store[@]}"
     "${on[@]}" run_experiment.py "${store[@]}" --check results.json --quiet
@@ -10,7 +10,7 @@ check_store() {
 
 # soak_store SERVER: compare random sequences of calls with the oracle, and replay a schedule.
 soak_store() {
-    local store=(--store "examples/${1%3}_leases.py") on=("$bin/python" -m tools.servers "$1" -- "$bin/python")
+    local store=(--store "leasekit.${1%3}") on=("$bin/python" -m tools.servers "$1" -- "$bin/python")
     heading "$1: random sequences"
     "${on[@]}" test_leases.py "${store[@]}" --soak 10
     "${on[@]}" run_experiment.py "${store[@]}" --explain fenced window
@@ -21,10 +21,9 @@ check_oldest_psycopg() {
     local version
     version=$(sed -n 's/^postgres = .*>=\([0-9.]*\).*/\1/p' pyproject.toml)
     heading "postgres: psycopg $version"
-    unpinned pip_install --no-deps --target "$work/psycopg" "psycopg==$version"
-    # It has no binary for Python 3.11 or later, so it uses the system's libpq.
+    unpinned pip_install --no-deps --target "$work/psycopg" "psycopg==$version" "psycopg-binary==$version"
     printf 'tests.integration.postgres.%s\n' test_prepared test_replication.RetryTest test_switchover.SwitchoverTest |
-        PYTHONPATH="$work/psycopg" PSYCOPG_IMPL=python run_modules "$bin/python"
+        PYTHONPATH="$work/psycopg" PSYCOPG_IMPL=binary run_modules "$bin/python"
 }
 
 # integration_modules DIRECTORY...: print the test modules in these directories of tests/integration/.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # /// script
-# requires-python = ">=3.10"
-# dependencies = ["diskcache", "filelock>=3.29", "huey", "psycopg[binary]>=3.1.2", "redis"]
+# requires-python = ">=3.15"
+# dependencies = ["diskcache", "filelock>=3.29", "huey", "psycopg[binary]>=3.3.6", "redis"]
 # ///
 """Benchmark leases.py against plain SQL and other locks, under contention and on large tables.
 
@@ -30,8 +30,6 @@ import time
 from pathlib import Path
 from typing import Final
 
-# peers.py imports the server launcher and the stores from examples/.
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "examples"))
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 

@@ -1,8 +1,8 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # dependencies = [
 #     "dbos>=3.9", "httpx", "huey", "litequeue", "pgqueuer[asyncpg]>=1.6", "procrastinate>=3.10",
-#     "psycopg[binary]>=3.1.2",
+#     "psycopg[binary]>=3.3.6",
 # ]
 # ///
 """Measure the job queue, and compare it with other queues.
@@ -133,7 +133,9 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("parts", nargs="*", metavar="PART", help="parts to run (default: all)")
+    parser.add_argument(
+        "parts", nargs="*", choices=PARTS, metavar="PART", help="parts to run (default: all)"
+    )
     parser.add_argument("--quick", action="store_true", help="use small sizes, to test the script")
     parser.add_argument(
         "--jobs",
@@ -144,10 +146,6 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--folder", help="data directory (default: the temporary directory)")
     options = parser.parse_intermixed_args()
-    # Before Python 3.12, `choices` rejects an empty list of positional arguments.
-    for name in options.parts:
-        if name not in PARTS:
-            parser.error(f"unknown part {name!r} (choose from {', '.join(PARTS)})")
     if options.jobs is not None and options.jobs < 1:
         parser.error("--jobs must be at least 1")
     if options.folder and not os.path.isdir(options.folder):

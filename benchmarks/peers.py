@@ -84,8 +84,8 @@ def peer_contexts(directory: Path) -> dict[str, AbstractContextManager[Peer]]:
         "filelock.SoftFileLease": filelock_peer(directory, "SoftFileLease", MAY_BE_LOST),
         "huey.lock_task": huey_peer(directory / "huey.db"),
         "huey.lock_task, fsync=False": huey_peer(directory / "huey-fast.db", fsync=False),
-        "PostgreSQL": server_peer("postgres_leases", servers.postgres),
-        "etcd": server_peer("etcd_leases", servers.etcd),
+        "PostgreSQL": server_peer("leasekit.postgres", servers.postgres),
+        "etcd": server_peer("leasekit.etcd", servers.etcd),
         "redis-py Lock, memory": redis_peer(NOT_STORED),
         "redis-py Lock, appendfsync always": redis_peer(
             DURABLE, "--appendonly", "yes", "--appendfsync", "always"
@@ -154,7 +154,7 @@ def huey_peer(path: Path, **settings: bool) -> Iterator[Peer]:
 def server_peer(
     module_name: str, start_server: Callable[[], AbstractContextManager[servers.Server]]
 ) -> Iterator[Peer]:
-    """Set up a store from examples/ on a temporary server."""
+    """Set up a store of leasekit on a temporary server."""
     with start_server() as server, mock.patch.dict(os.environ, server.environment):
         store = importlib.import_module(module_name)
         with store.fresh() as (location, _), store.LeaseTable(location) as table:

@@ -24,7 +24,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version: "3.15"
       - run: python3 test_leases.py
       - run: python3 run_experiment.py --check results.json
 
@@ -36,11 +36,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          # The last one becomes python3, and is the version that the pins are for.
-          python-version: |
-            3.10
-            3.14
-            3.11
+          python-version: "3.15" # the version that the pins are for
       - run: sudo apt-get update && sudo apt-get install --yes postgresql pgbouncer
       - run: .ci/run
 
@@ -49,16 +45,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - { stage: newest, python: "3.14" } # a framework can drop an older Python
-          - { stage: slow_postgres, python: "3.11" }
-          - { stage: chaos, python: "3.11" }
+        stage: [newest, slow_postgres, chaos]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       - run: sudo apt-get update && sudo apt-get install --yes postgresql pgbouncer
       - run: .ci/run ${{ matrix.stage }}

@@ -15,7 +15,10 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11" # the version that the pins are for
+          python-version: "3.15" # the version that the pins are for
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "26"
       - run: .ci/site
       - uses: actions/upload-pages-artifact@v5
         with:

@@ -158,7 +158,7 @@ def check_internals(gate: WriteGate, function: object, *, needs_position: bool) 
 def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
     """Yield the `configurable` of the context, and then those that a function can pass on itself.
 
-    The context has none on a plain thread, or in an asynchronous node on Python 3.10.
+    The context has none on a plain thread.
     """
     if "langgraph.config" not in sys.modules:
         return

@@ -16,12 +16,10 @@ interface, with the programs listed in tools/servers. To run one directory:
 """
 
 import signal
-import sys
 from pathlib import Path
 
 EXAMPLES = Path(__file__).resolve().parent.parent.parent / "examples"
 GUIDES = EXAMPLES.parent / "docs" / "guides"
-sys.path.append(str(EXAMPLES))  # test_types imports the stores by their original names
 
 # Some tests send themselves SIGINT, which shells disable for background jobs.
 signal.signal(signal.SIGINT, signal.default_int_handler)

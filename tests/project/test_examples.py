@@ -173,57 +173,36 @@ class ExampleNamesTest(unittest.TestCase):
 
 
 @unittest.skipUnless(os.name == "posix", "the harnesses and servers require POSIX")
-class ReleasedPathsTest(CommandTest):
-    """The paths that released manuals name work from any directory, without installation."""
+@slow
+class ToolTest(CommandTest):
+    """The commands of tools/README.md work without installation."""
 
-    def python(self, *arguments, **options):
-        return self.leases(*arguments, program=(sys.executable, "-ESB"), **options)
+    def run_module(self, *arguments):
+        return self.leases(*arguments, program=(sys.executable, "-ESBm"), cwd=ROOT)
 
-    @slow
-    def test_launchers_run_the_chaos_harnesses(self):
+    def test_chaos_harnesses_finish_a_job(self):
         short_job = "--seed=13"  # the seed determines how long the job takes
         for name, options in (
-            ("worker_pool.py", ["--store", ROOT / "leases.py", "--unfenced"]),
-            ("async_worker.py", []),
+            ("worker_pool", ["--store", ROOT / "leases.py", "--unfenced"]),
+            ("async_worker", []),
         ):
             with self.subTest(name):
-                exit_status, stdout, stderr = self.python(
-                    ROOT / "examples" / name, "--workers=1", "--jobs=1", short_job, *options
+                exit_status, stdout, stderr = self.run_module(
+                    f"tests.faults.chaos.{name}", "--workers=1", "--jobs=1", short_job, *options
                 )
                 self.assertEqual((exit_status, stderr), (0, ""))
                 self.assertIn("jobs done: 1 of 1\n", stdout)
 
-    @slow
-    def test_launcher_passes_on_the_exit_status(self):
+    def test_worker_pool_reports_a_missing_store(self):
         self.assertEqual(
-            self.python(ROOT / "examples/worker_pool.py", "--chaos", "--seconds=1", "--store=gone"),
+            self.run_module("tests.faults.chaos.worker_pool", "--store=gone"),
             (2, "", "worker_pool.py: ModuleNotFoundError: No module named 'gone'\n"),
         )
 
-    @slow
-    def test_serve_exports_the_objects_of_tools_servers(self):
-        names = (
-            "Etcd Postgres Redis Server ServerError ZooKeeper etcd postgres program redis "
-            "wait_for zookeeper KINDS LOOPBACK main"
-        )
-        program = (
-            "import sys, serve\n"
-            "from tools import servers\n"
-            "for name in sys.argv[1:]:\n"
-            "    assert getattr(serve, name) is getattr(servers, name), name"
-        )
-        result = self.python("-c", program, *names.split(), cwd=ROOT / "examples")
-        self.assertEqual(result, (0, "", ""))
-
-    @slow
-    def test_both_server_commands_report_a_missing_program(self):
+    def test_server_command_reports_a_missing_program(self):
         self.environment["PATH"] = str(self.folder)
         message = "redis-server is not installed (Debian package: redis-server)\n"
         self.assertEqual(
-            self.python(ROOT / "examples/serve.py", "redis", "--", "true"),
-            (2, "", f"serve.py: {message}"),
-        )
-        self.assertEqual(
-            self.python("-m", "tools.servers", "redis", "--", "true", cwd=ROOT),
+            self.run_module("tools.servers", "redis", "--", "true"),
             (2, "", f"python3 -m tools.servers: {message}"),
         )

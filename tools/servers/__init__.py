@@ -1,6 +1,6 @@
 """Run a command or a test against a temporary server on the loopback interface.
 
-    python3 -m tools.servers postgres -- python3 test_leases.py --store examples/postgres_leases.py
+    python3 -m tools.servers postgres -- python3 test_leases.py --store leasekit.postgres
 
 This starts PostgreSQL with an empty database and runs the command with libpq's environment
 variables set. It then stops the server, deletes its data and exits with the command's status.

@@ -45,10 +45,10 @@ servers, and the environment variables that COMMAND receives:
 The exit status is that of COMMAND, or 2 if the server or COMMAND cannot start."""
 
 
-def main(prog: str = "python3 -m tools.servers") -> int:
-    """Run the command line and return the exit status. `prog` is its name in messages."""
+def main() -> int:
+    """Run the command line and return the exit status."""
     parser = argparse.ArgumentParser(
-        prog=prog,
+        prog="python3 -m tools.servers",
         description="Start a temporary server on 127.0.0.1, run COMMAND, and delete the server.",
         epilog=HELP_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -69,7 +69,7 @@ def main(prog: str = "python3 -m tools.servers") -> int:
                 environment.update(stack.enter_context(start()).environment)
             return _run_command(command, environment)
     except (ServerError, OSError) as error:
-        print(f"{prog}: {error}", file=sys.stderr)
+        print(f"{parser.prog}: {error}", file=sys.stderr)
         return 2
     except KeyboardInterrupt:
         return SIGNAL_STATUS_BASE + signal.SIGINT

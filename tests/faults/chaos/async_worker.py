@@ -1,7 +1,7 @@
 """Use leases.py from asyncio without blocking the event loop.
 
-    python3 examples/async_worker.py                        50 coroutines in each of two processes
-    python3 examples/async_worker.py --chaos --seconds 60   pause, resume and kill the processes
+    python3 -m tests.faults.chaos.async_worker                        two processes of 50 coroutines
+    python3 -m tests.faults.chaos.async_worker --chaos --seconds 60   pause, resume and kill them
 
 SQLite calls block, and a lease table or sink works only in the thread that created it. Each call
 therefore runs in a thread pool, where it opens and closes its own connection. That code is in

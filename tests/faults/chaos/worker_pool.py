@@ -1,9 +1,9 @@
 """Share jobs among worker processes with leases, and check that no output is overwritten.
 
-    python3 examples/worker_pool.py                        run 24 jobs on four workers
-    python3 examples/worker_pool.py --chaos --seconds 60   pause, resume and kill workers
-    python3 examples/worker_pool.py --chaos --unfenced     show what happens without fencing
-    python3 examples/worker_pool.py --store MODULE         use another store
+    python3 -m tests.faults.chaos.worker_pool                        run 24 jobs on four workers
+    python3 -m tests.faults.chaos.worker_pool --chaos --seconds 60   pause, resume and kill workers
+    python3 -m tests.faults.chaos.worker_pool --chaos --unfenced     run without fencing
+    python3 -m tests.faults.chaos.worker_pool --store MODULE         use another store
 
 Each worker claims a free job, writes to the sink several times while a heartbeat renews the lease,
 and completes the job with the last value that it wrote.

@@ -3,12 +3,12 @@
 import bisect
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple, Union
+from typing import Final, NamedTuple
 
 from leases import Lease, LeaseRow, SinkRow
 
 TIMEOUT_SLACK_SECONDS: Final = 1.0  # how far a call may exceed its timeout under load
-CallResult = Union[Lease, LeaseRow, SinkRow, str, bool, None]  # noqa: UP007  # evaluated on 3.10, too
+type CallResult = Lease | LeaseRow | SinkRow | str | bool | None
 
 
 class CallReport(NamedTuple):

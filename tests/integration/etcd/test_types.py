@@ -1,7 +1,6 @@
 """Check that mypy --strict accepts each store in take_over, heartbeat and reconcile.
 
-The stores are imported through their aliases in examples/. This module uses no Any and no casts, so
-mypy compares each class with its protocol.
+This module uses no Any and no casts, so mypy compares each class with its protocol.
 """
 
 import os
@@ -10,13 +9,12 @@ from collections.abc import Callable
 from functools import partial
 from unittest import mock
 
+import leasekit.etcd
+import leasekit.mixed
+import leasekit.postgres
 from leases import Lease, Leases, Sink, heartbeat, reconcile, take_over
 from tests.integration.etcd import support
 from tests.integration.support import postgres
-
-import etcd_leases  # isort: skip  # tests.integration adds examples/ to sys.path
-import mixed_leases  # isort: skip
-import postgres_leases  # isort: skip
 
 
 class TypesTest(unittest.TestCase):
@@ -39,19 +37,19 @@ class TypesTest(unittest.TestCase):
         self.assertEqual(reconcile(leases, sink), [])
 
     def test_postgres_stores_fit_the_protocols(self) -> None:
-        with postgres_leases.fresh() as (lease_location, sink_location):
-            open_leases = partial(postgres_leases.LeaseTable, lease_location)
-            with open_leases() as leases, postgres_leases.FencedSink(sink_location) as sink:
+        with leasekit.postgres.fresh() as (lease_location, sink_location):
+            open_leases = partial(leasekit.postgres.LeaseTable, lease_location)
+            with open_leases() as leases, leasekit.postgres.FencedSink(sink_location) as sink:
                 self.exercise(open_leases, leases, sink)
 
     def test_etcd_stores_fit_the_protocols(self) -> None:
-        with etcd_leases.fresh() as (lease_location, sink_location):
-            open_leases = partial(etcd_leases.LeaseTable, lease_location)
-            with open_leases() as leases, etcd_leases.FencedSink(sink_location) as sink:
+        with leasekit.etcd.fresh() as (lease_location, sink_location):
+            open_leases = partial(leasekit.etcd.LeaseTable, lease_location)
+            with open_leases() as leases, leasekit.etcd.FencedSink(sink_location) as sink:
                 self.exercise(open_leases, leases, sink)
 
     def test_mixed_stores_fit_the_protocols(self) -> None:
-        with mixed_leases.fresh() as (lease_location, sink_location):
-            open_leases = partial(mixed_leases.LeaseTable, lease_location)
-            with open_leases() as leases, mixed_leases.FencedSink(sink_location) as sink:
+        with leasekit.mixed.fresh() as (lease_location, sink_location):
+            open_leases = partial(leasekit.mixed.LeaseTable, lease_location)
+            with open_leases() as leases, leasekit.mixed.FencedSink(sink_location) as sink:
                 self.exercise(open_leases, leases, sink)
