@@ -85,7 +85,7 @@ class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
         for target, render in (
             ("backends.postgres.session.render_sql", dialect.render_sql),
             ("backends.postgres.server_clock.render_sql", dialect.render_sql),
-            ("postgres.connection.apply_settings", apply_settings),
+            ("backends.postgres.connection.apply_settings", apply_settings),
         ):
             patch = mock.patch(f"leasekit.{target}", partial(render_with_offset, render))
             patch.start()
