@@ -19,7 +19,7 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.backends.postgres import PostgresBackend
+from leasekit.backends.postgres.backend import PostgresBackend
 from leasekit.backends.postgres.connection import ConnectionManager
 from leasekit.backends.postgres.driver import Connection, connect
 from leasekit.backends.postgres.errors import to_server_error

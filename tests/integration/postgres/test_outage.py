@@ -20,7 +20,7 @@ import psycopg
 
 from leasekit import hold
 from leasekit.backends.base import Query
-from leasekit.backends.postgres import PostgresBackend
+from leasekit.backends.postgres.backend import PostgresBackend
 from leasekit.backends.postgres.driver import connect
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate

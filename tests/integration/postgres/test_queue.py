@@ -17,7 +17,8 @@ import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
 from leasekit.backends.base import clock
-from leasekit.backends.postgres import PostgresBackend, dialect
+from leasekit.backends.postgres import dialect
+from leasekit.backends.postgres.backend import PostgresBackend
 from leasekit.backends.postgres.connection import ConnectionManager
 from leasekit.backends.postgres.driver import Connection, connect
 from leasekit.backends.postgres.session import BEGIN_WRITE, PostgresTransaction
