@@ -3,6 +3,7 @@
 import asyncio
 import os
 from contextlib import suppress
+from importlib.metadata import version
 
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.memory import InMemorySaver
@@ -58,7 +59,10 @@ class UnfencedSaverTest(EffectTestCase):
         self.assert_pays("A", catches_errors=True)
 
     def test_parallel_nodes_that_catch_a_decision_run_again(self):
-        with self.assertLogs("concurrent.futures"):  # LangGraph commits them in a callback
+        # LangGraph commits them in a callback, whose error it only logs before version 1.3.7.
+        release = tuple(map(int, version("langgraph").split(".")[:3]))
+        check_logs = self.assertLogs if release < (1, 3, 7) else self.assertNoLogs
+        with check_logs("concurrent.futures"):
             self.assert_pays("AB", catches_errors=True)
 
     def test_parallel_nodes_that_do_not_catch_a_decision_fail_as_usual(self):
