@@ -16,7 +16,6 @@ subtrees:
       - file: docs/guides/remote-files
       - file: docs/guides/transactions
       - file: docs/guides/effects
-      - file: docs/guides/replay
       - file: docs/guides/queue
   - caption: Applications
     entries:
@@ -79,4 +78,5 @@ subtrees:
       - file: experiment/README
       - file: experiment/web/README
       - file: tests/faults/crash/README
+      - file: tests/records/dumps/README
       - file: tools/README
