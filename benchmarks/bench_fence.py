@@ -1,6 +1,6 @@
 # /// script
 # requires-python = ">=3.15"
-# dependencies = ["django>=4.2", "psycopg[binary]>=3.3.6", "sqlalchemy>=2"]
+# dependencies = ["django>=6.1", "psycopg[binary]>=3.3.6", "sqlalchemy>=2"]
 # ///
 """Measure what `fence` and `record_once` add to a transaction that inserts one row.
 

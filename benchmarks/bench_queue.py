@@ -1,8 +1,8 @@
 # /// script
 # requires-python = ">=3.15"
 # dependencies = [
-#     "dbos>=3.9", "httpx", "huey", "litequeue", "pgqueuer[asyncpg]>=1.6", "procrastinate>=3.10",
-#     "psycopg[binary]>=3.3.6",
+#     "dbos>=3.9", "httpx", "huey", "litequeue>=0.14", "pgqueuer[asyncpg]>=2.5",
+#     "procrastinate>=3.10", "psycopg[binary]>=3.3.6",
 # ]
 # ///
 """Measure the job queue, and compare it with other queues.

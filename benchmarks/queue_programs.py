@@ -138,7 +138,7 @@ def drain():
     wait_for_start()
     while message := queue.pop():
         record(message.data)
-        queue.done(message.message_id)
+        queue.done(message.message_id, claim_id=message.claim_id)
 
 def count_done():
     query = f"SELECT count(*) FROM {queue.table} WHERE status = {MessageStatus.DONE.value}"

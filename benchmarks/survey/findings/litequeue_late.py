@@ -5,7 +5,7 @@
 
 Worker A pops a message and stalls. The message is requeued, and B pops it. A then requeues it. Up
 to version 0.9, `retry` takes only the message ID, so C receives the message that B is processing.
-Later versions, which need Python 3.12 or newer, also require the claim ID.
+Later versions also require the claim ID.
 
 Exits with status 1 if C received the message, or 0 otherwise.
 """

@@ -13,7 +13,7 @@ class Queue(Lock):
     `retry` releases a message and `done` completes it. The contender's threshold applies. The
     adapter uses `lock_time`, the wall-clock time of the pop in nanoseconds, as the token. The
     library provides it for timing and does not call it a fencing token. `get` shows whether the
-    message has changed since the pop. Version 0.9 is the last that supports Python 3.11.
+    message has changed since the pop.
     """
 
     title = "litequeue 0.9"
