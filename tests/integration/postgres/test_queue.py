@@ -385,7 +385,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         run_empty_block(hold("a"))
         self.query("UPDATE leases_queue SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
         denied = PermissionError(errno.EACCES, "denied")
-        with mock.patch("leasekit.holds.files.publish.remove_staging_dir", side_effect=denied):
+        with mock.patch("leasekit.queue.api.remove_staging_dir", side_effect=denied):
             cancel("a")
             self.query(f"UPDATE leases_queue SET place = '{self.folder}/x' RETURNING 1")
             self.assertRaises(PermissionError, cancel, "a")
