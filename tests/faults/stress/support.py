@@ -5,7 +5,7 @@ import sys
 import tempfile
 import unittest
 
-from tests.faults.stress.config import PROJECT_ROOT, SERVICE_ROLES, RoundConfig
+from tests.faults.stress.config import SERVICE_ROLES, RoundConfig
 from tests.faults.stress.rounds import StressFailure, run_rounds
 from tests.faults.stress.tally import Tally
 
@@ -13,9 +13,7 @@ from tests.faults.stress.tally import Tally
 def temporary_config(test):
     directory = tempfile.TemporaryDirectory()
     test.addCleanup(directory.cleanup)
-    return RoundConfig(
-        directory.name, str(PROJECT_ROOT), "wal", seed="0", copy_in_block=True, copy_in_thread=False
-    )
+    return RoundConfig(directory.name, "wal", seed="0", copy_in_block=True, copy_in_thread=False)
 
 
 @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
