@@ -6,7 +6,7 @@ from collections.abc import Container, Iterator
 import griffe
 
 from leasekit.coroutines import DEFAULT_CONCURRENCY
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.schema import DEFAULT_QUEUE
 from tools.entries import Entry, Row, Section
 
 MAX_SIGNATURE_WIDTH = 88

@@ -18,16 +18,17 @@ from leasekit.holds.default_database import check_default_database
 from leasekit.records import migrations
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.recorder import prune_expired
-from leasekit.records.jobs import sql, transitions, values
+from leasekit.records.jobs import transitions, values
 from leasekit.records.jobs.events import describe_cancel, describe_retry
 from leasekit.records.jobs.names import check_job_name, check_queue_name, quoted
 from leasekit.records.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.records.jobs.queues import check_single_queue
-from leasekit.records.jobs.schema import DEFAULT_QUEUE, VERSION
 from leasekit.records.jobs.store import JobStore, JobUpdate
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.leases.rules import CANCEL_OWNER
+from leasekit.records.schema import DEFAULT_QUEUE, VERSION
+from leasekit.records.steps import sql
 from leasekit.records.steps.intents import list_open_intents
 from leasekit.records.steps.store import accept_step, check_step_name, resolve_step
 from leases import LARGEST, check_int, check_name, to_seconds

@@ -9,7 +9,7 @@ from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavail
 from leasekit.queue.results import parse_result
 from leasekit.records.events import sql as event_sql
 from leasekit.records.events.reader import Event, has_history, parse_event, real_path
-from leasekit.records.jobs import sql, values
+from leasekit.records.jobs import report_sql, sql, values
 from leasekit.records.steps.model import Effect
 from leasekit.records.steps.step_order import StepOrder
 from leasekit.records.steps.store import parse_effect
@@ -111,7 +111,7 @@ class DetailsReader:
             details = self._read_history(self._backend.local_host + real_path(name))
         if not self._has_queue:
             return details
-        templates = sql.GET_PAYLOAD, sql.GET_RESULT, sql.LIST_STEPS
+        templates = report_sql.GET_PAYLOAD, sql.GET_RESULT, report_sql.LIST_STEPS
         queries: list[Query] = [(each, {"name": name}) for each in templates]
         _, (payloads, results, steps) = self._backend.scan(*queries)
         for (payload,) in payloads:

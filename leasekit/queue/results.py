@@ -10,7 +10,7 @@ from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS, RetryPolicy, 
 from leasekit.backends.urls import locate_pooled, require_existing
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerBusy
 from leasekit.records import migrations
-from leasekit.records.jobs import sql, values
+from leasekit.records.jobs import report_sql, sql, values
 from leasekit.util.durations import wait_seconds
 from leases import check_name, raise_if_interrupt
 
@@ -113,6 +113,6 @@ def parse_result(backend: Backend, name: str, rows: list[Row]) -> Any:
         raise JobUnfinished(name, is_unknown=state == "unknown")
     if result_error is not None:
         raise ResultUnavailable(name, result_error)
-    if epoch == 0 and has_rows(sql.WAS_SALVAGED) and has_rows(sql.HAS_LOST_RESULT):
+    if epoch == 0 and has_rows(report_sql.WAS_SALVAGED) and has_rows(report_sql.HAS_LOST_RESULT):
         raise ResultUnavailable(name, "`leases salvage` found none; forget the job to run it again")
     return values.decode("the result", text)

@@ -14,7 +14,7 @@ from leasekit.backends.urls import locate_existing
 from leasekit.queue.details import Details, DetailsReader
 from leasekit.records import migrations
 from leasekit.records.events.reader import has_history
-from leasekit.records.jobs import sql
+from leasekit.records.jobs import report_sql, sql
 from leasekit.records.jobs.names import check_queue_name
 from leasekit.records.jobs.outcomes import ReasonKind
 from leasekit.records.jobs.queues import check_single_queue
@@ -32,7 +32,7 @@ def find_requeued(backend: Backend, queue: str | None) -> Iterator[str]:
     def read() -> Iterator[str]:
         if not has_history(backend) or not migrations.has_queue(backend):
             return iter(())
-        _, (rows,) = backend.scan((sql.LIST_REQUEUED, {"queue": queue}))
+        _, (rows,) = backend.scan((report_sql.LIST_REQUEUED, {"queue": queue}))
         return (name for (name,) in rows)
 
     with backend.keep_connected():
@@ -333,21 +333,29 @@ def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
     missing: list[Query] = []
     if has_queue and not names:
         summaries = [
-            (each, {"queue": queue}) for each in (sql.SUMMARIZE_JOBS_NOT_DONE, sql.COUNT_DONE)
+            (each, {"queue": queue})
+            for each in (report_sql.SUMMARIZE_JOBS_NOT_DONE, report_sql.COUNT_DONE)
         ]
     if has_queue and (names or list_jobs):
-        all_jobs = sql.STATUS_OF_ALL_JOBS if list_done else sql.STATUS_OF_JOBS_NOT_DONE
-        jobs = selection.queries(sql.STATUS_OF_JOB, all_jobs)
+        all_jobs = (
+            report_sql.STATUS_OF_ALL_JOBS if list_done else report_sql.STATUS_OF_JOBS_NOT_DONE
+        )
+        jobs = selection.queries(report_sql.STATUS_OF_JOB, all_jobs)
     if queue is None and backend.read((sql.HAS_LEASES, {})).results[0]:
-        end = f"{sql.IS_NOT_JOB if has_queue else ''} ORDER BY resource"
-        holds = selection.queries(sql.STATUS_OF_LEASE + end, sql.STATUS_OF_HELD_LEASES + end)
+        end = f"{report_sql.IS_NOT_JOB if has_queue else ''} ORDER BY resource"
+        holds = selection.queries(
+            report_sql.STATUS_OF_LEASE + end, report_sql.STATUS_OF_HELD_LEASES + end
+        )
         if has_queue:
-            unknown = sql.STATUS_OF_UNKNOWN_HOLD + end, sql.STATUS_OF_UNKNOWN_HOLDS + end
+            unknown = (
+                report_sql.STATUS_OF_UNKNOWN_HOLD + end,
+                report_sql.STATUS_OF_UNKNOWN_HOLDS + end,
+            )
             holds += selection.queries(*unknown)
     if has_queue:
         intents = selection.queries(sql.LIST_OPEN_INTENTS_OF_NAME, sql.LIST_OPEN_INTENTS)
         if list_jobs and not names:
-            missing = [(sql.LIST_MISSING_RESULTS, {})]
+            missing = [(report_sql.LIST_MISSING_RESULTS, {})]
 
     queries = *intents, *missing, *summaries, *jobs, *holds
     now, results = backend.read(*queries) if names else backend.scan(*queries)

@@ -31,8 +31,8 @@ from leasekit.backends.base import (
     copy_grants,
     worker_id,
 )
-from leasekit.records.jobs import schema
-from leasekit.records.jobs.schema import EFFECT_TABLE, GENERATION_TABLE, VERSION, VERSION_TABLE
+from leasekit.records import schema
+from leasekit.records.schema import EFFECT_TABLE, GENERATION_TABLE, VERSION, VERSION_TABLE
 from leases import LeasesError
 lazy from leasekit.records.steps import stored_format
 

@@ -30,7 +30,7 @@ from datetime import timedelta
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.holds.held import Held
 from leasekit.records.jobs.new_jobs import check_new_jobs
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 from leasekit.sql.statements import DDL, TABLES

@@ -11,8 +11,8 @@ from leasekit.backends.retry import ConflictLimit
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
-from leasekit.records.jobs.schema import EFFECT_TABLE, VERSION, check_version
 from leasekit.records.migrations import describe_old_version
+from leasekit.records.schema import EFFECT_TABLE, VERSION, check_version
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
 

@@ -25,9 +25,9 @@ from leasekit.records.events.model import NewEvent
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.claims import Claim
 from leasekit.records.jobs.events import claim_event
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
 from leasekit.records.jobs.store import QueueStep
 from leasekit.records.jobs.transitions import JobRecord
+from leasekit.records.schema import DEFAULT_QUEUE
 from leases import LARGEST, Lease
 
 TTL_SECONDS: Final = 30.0  # the default of `work`

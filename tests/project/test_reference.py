@@ -11,7 +11,7 @@ from leasekit.cli.commands.status import STEP_FLAGS
 from leasekit.cli.exits import ExitStatus
 from leasekit.records.events.logger import WARNING_KINDS
 from leasekit.records.events.model import EventKind
-from leasekit.records.jobs.sql import MARK_LOST_RESULTS
+from leasekit.records.jobs.report_sql import MARK_LOST_RESULTS
 from leasekit.sql import DDL, TABLES
 from tests.project.documentation import code_blocks
 from tests.support.commands import ROOT, CommandTest

@@ -50,8 +50,10 @@ POSIX_ONLY = {
         cli.test_stdout
         records.test_migration.NewerSchemaTest.test_commands_are_refused
         records.test_migration.ReadOnlyTest.test_commands_do_not_change_a_new_queue
-        records.test_migration.ReadOnlyTest.test_commands_do_not_migrate_an_old_queue
-        records.test_migration.ReadOnlyTest.test_run_once_sees_a_cancelled_job_during_the_migration
+        records.test_migration.ReadOnlyTest.test_holds_and_repairs_do_not_migrate_the_first_version
+        records.test_migration.ReadOnlyTest.test_holds_and_repairs_do_not_migrate_the_fourth_version
+        records.test_migration.FirstUseTest.test_run_once_sees_a_cancelled_job_during_the_migration
+        records.test_migration.FirstUseTest.test_each_command_that_uses_the_queue_migrates_it
     """,
     "`edit` requires POSIX": """
         holds.files.test_edit

@@ -9,7 +9,7 @@ from leasekit.cli.name_lists import NameListOptions, parse_with_null_option, rea
 from leasekit.cli.options import create_parser, parse_duration
 from leasekit.queue import api
 from leasekit.records.jobs import values
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.suspension import allow_suspension
 
 USAGE: Final = """\

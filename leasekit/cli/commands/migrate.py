@@ -9,7 +9,7 @@ from leasekit.backends.urls import locate
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.records import migrations
-from leasekit.records.jobs.schema import VERSION
+from leasekit.records.schema import VERSION
 
 DESCRIPTION: Final = """\
 Migrate the queue's tables to this release's version, or create them if they are

@@ -24,8 +24,9 @@ from leasekit.cli.recovery.integrity import NoLeaseTables, check_file, lost_atte
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
 from leasekit.records.events.recorder import record_separately
-from leasekit.records.jobs import sql
+from leasekit.records.jobs import report_sql
 from leasekit.records.leases.statements import RAISE_FLOOR
+from leasekit.records.steps import sql as step_sql
 from leases import Leases, Sink
 
 DESCRIPTION: Final = """\
@@ -152,12 +153,12 @@ def _warn_of_lost_intents(backend: Backend, *, quiet: bool) -> None:
     def select(template: str) -> list[Row]:
         return retry_briefly(partial(select_jobs, backend, template))
 
-    has_effects = select(sql.HAS_EFFECT_TABLE) and select(sql.HAS_EFFECTS)
+    has_effects = select(step_sql.HAS_EFFECT_TABLE) and select(step_sql.HAS_EFFECTS)
     if quiet and not has_effects:
         return
-    rows = select(sql.LIST_UNFINISHED_JOBS)
+    rows = select(report_sql.LIST_UNFINISHED_JOBS)
     if has_effects:
-        rows += select(sql.LIST_UNFINISHED_WITH_EFFECTS)
+        rows += select(report_sql.LIST_UNFINISHED_WITH_EFFECTS)
     print(LOST_INTENTS)
     for (name,) in sorted(set(rows)):
         print(f"{name!r}: unfinished; its effects may be repeated")

@@ -29,8 +29,8 @@ from leasekit.cli.recovery.table_copy import (
     has_misplaced_version,
 )
 from leasekit.holds.files.permissions import copy_permissions
-from leasekit.records.jobs.schema import GET_VERSION, VERSION_TABLE, check_version
-from leasekit.records.jobs.sql import LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS
+from leasekit.records.jobs.report_sql import LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS
+from leasekit.records.schema import GET_VERSION, VERSION_TABLE, check_version
 from leases import FULL_FSYNC, describe_shared_mount
 
 DESCRIPTION: Final = """\

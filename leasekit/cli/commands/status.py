@@ -22,8 +22,8 @@ from leasekit.errors import ServerError
 from leasekit.queue.details import Details
 from leasekit.queue.status import Job, Report, find_requeued, read_report
 from leasekit.records.events.reader import HistoryReader
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
-from leasekit.records.jobs.sql import MAX_REQUEUES
+from leasekit.records.jobs.report_sql import MAX_REQUEUES
+from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.suspension import allow_suspension
 
 # These are in the JSON only if they are true.

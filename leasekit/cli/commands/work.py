@@ -23,7 +23,7 @@ from leasekit.queue.worker.reporting import Reporter
 from leasekit.queue.worker.settings import MAX_CONCURRENCY, check_settings
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_RESULT_DETAIL, NewEvent
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.schema import DEFAULT_QUEUE
 
 USAGE: Final = """\
 [--queue Q]... [-j N] [--forever] [--grace TIME]

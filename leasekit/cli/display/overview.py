@@ -23,7 +23,7 @@ from leasekit.cli.display.columns import (
 )
 from leasekit.cli.display.shell import format_command
 from leasekit.queue.status import Job, Report
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
+from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.text import escape_unprintable
 
 MAX_ROWS: Final = 15  # in an abbreviated table

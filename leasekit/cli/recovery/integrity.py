@@ -10,7 +10,7 @@ from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend, Row
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite.backend import connect_reader, idle_version, render_sql
 from leasekit.records import migrations
-from leasekit.records.jobs import sql
+from leasekit.records.jobs import report_sql
 from leasekit.records.leases.statements import FLOOR_RESOURCE
 from leases import LARGEST, MIN_MARGIN, LeasesError
 
@@ -93,7 +93,7 @@ _RULES: Final = (
     ),
     _ConsistencyRule(
         {"lease", "sink", OLD_QUEUE_TABLE},  # that table exists in every version of the queue
-        sql.LIST_LOST_ATTEMPTS,
+        report_sql.LIST_LOST_ATTEMPTS,
         "jobs whose latest attempt is missing from the lease table or the sink",
         "{!r}: attempt epoch {}, lease epoch {}, fence {}",
         is_damage=True,
@@ -163,7 +163,7 @@ def select_jobs(backend: Backend, template: str) -> list[Row]:
 
 def lost_attempts(backend: Backend) -> list[tuple[str, int]]:
     """Return the name and epoch of each job whose latest attempt the lease table has lost."""
-    rows = select_jobs(backend, sql.LIST_LOST_ATTEMPTS)
+    rows = select_jobs(backend, report_sql.LIST_LOST_ATTEMPTS)
     return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
 
 
@@ -241,7 +241,7 @@ def _check_constraints(connection: sqlite3.Connection, tables: set[str], version
     queue_table = migrations.for_version(QUEUE_TABLE, version)
     return [
         f"CHECK constraint failed in {table}"
-        for table, constraint in {**_CONSTRAINTS, queue_table: sql.ROW_IS_VALID}.items()
+        for table, constraint in {**_CONSTRAINTS, queue_table: report_sql.ROW_IS_VALID}.items()
         if table in tables
         and connection.execute(f"SELECT 1 FROM {table} WHERE NOT ({constraint}) LIMIT 1").fetchall()
     ]

@@ -10,14 +10,14 @@ from leasekit.cli.display.messages import print_message
 from leasekit.cli.recovery.integrity import MAX_EXAMPLES, is_corruption, is_storage_error, shorten
 from leasekit.cli.recovery.sqlite_pages import GET_ROOT_PAGE, NULL_TYPE, PageReader
 from leasekit.records.events.sql import EVENT_TABLE
-from leasekit.records.jobs.schema import (
+from leasekit.records.jobs.report_sql import EFFECT_VERSION, ROW_VERSION
+from leasekit.records.leases.statements import FLOOR_RESOURCE
+from leasekit.records.schema import (
     EFFECT_TABLE,
     GENERATION_TABLE,
     VERSION,
     VERSION_TABLE,
 )
-from leasekit.records.jobs.sql import EFFECT_VERSION, ROW_VERSION
-from leasekit.records.leases.statements import FLOOR_RESOURCE
 
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
 # expression that is greatest for the latest version.

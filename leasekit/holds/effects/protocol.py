@@ -13,8 +13,8 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, RetryPolicy, is_transient
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, ToolConflict
 from leasekit.holds.backlog import Backlog
+from leasekit.records import schema
 from leasekit.records.events.recorder import report_rejection
-from leasekit.records.jobs import schema
 from leasekit.records.jobs.operations import OperationScope
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.records.steps import store

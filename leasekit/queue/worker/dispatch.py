@@ -20,10 +20,10 @@ from leasekit.holds.held import Held, enter_work, gate_of
 from leasekit.queue.worker import django_connections, exits
 from leasekit.queue.worker.handlers import check_has_run
 from leasekit.records.jobs.names import check_queue_name
-from leasekit.records.jobs.schema import DEFAULT_QUEUE
 from leasekit.records.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.records.leases.grants import read_lease_and_fence
 from leasekit.records.leases.rules import loss_error
+from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.records.steps.intents import list_open_intents
 from leasekit.util.callables import check_function, check_takes_held
 from leasekit.util.synchronous import run_synchronously

@@ -5,8 +5,9 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import MAX_BATCH_BYTES, Row, Snapshot, Transaction, with_list
+from leasekit.records import schema
 from leasekit.records.events.model import NewEvent
-from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs import sql
 from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.events import claim_event, final_event
 from leasekit.records.jobs.rows import Changes, parse_job

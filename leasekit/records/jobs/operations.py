@@ -9,8 +9,8 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend, Session, with_list
-from leasekit.records import migrations
-from leasekit.records.jobs import schema, sql
+from leasekit.records import migrations, schema
+from leasekit.records.jobs import sql
 
 ID_LENGTH: Final = 32  # hexadecimal digits
 

@@ -6,9 +6,10 @@ from typing import Any, Final
 
 from leasekit.backends import retry
 from leasekit.backends.base import Query, Row, Session, Transaction, Values
+from leasekit.records import schema
 from leasekit.records.events.model import ENDING_KINDS, NewEvent
 from leasekit.records.events.recorder import Recorder
-from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs import sql
 from leasekit.records.jobs.outcomes import NO_RESULT, JobResult, Reason, ReasonKind
 from leasekit.records.jobs.transitions import AttemptState, JobRecord
 from leasekit.records.leases import statements

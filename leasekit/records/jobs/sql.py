@@ -1,7 +1,7 @@
 """The SQL for jobs. `leasekit.backends.base.Dialect` explains the placeholders.
 
 A job's lease records which worker runs it, and the lease's result records its completion. The
-`leases_queue` table, which `leasekit.records.jobs.schema` defines, stores the rest. The statements
+`leases_queue` table, which `leasekit.records.schema` defines, stores the rest. The statements
 that change a lease or a sink row are in `leasekit.records.leases.statements`.
 """
 
@@ -9,49 +9,43 @@ from typing import Final
 
 from leasekit.backends.base import FILE_SCHEME, RowUpdate
 from leasekit.records.events.model import (
-    BLOCKED_DETAIL,
     NO_EPOCH,
-    NOT_STARTED_DETAIL,
-    OUTPUT_TAKEN_DETAIL,
-    POSTPONED_DETAIL,
-    REOPENED_DETAIL,
-    STOPPED_DETAIL,
 )
-from leasekit.records.events.sql import INSERT_EVENT, has_name
-from leasekit.records.jobs.schema import EFFECT_TABLE, VERSION
+from leasekit.records.events.sql import INSERT_EVENT
 from leasekit.records.jobs.transitions import OpenIntent
 from leasekit.records.leases import statements
-from leasekit.records.leases.grants import FROM_NAME, GET_LEASE
+from leasekit.records.leases.grants import FROM_NAME
 from leasekit.records.leases.statements import (
     FROM_FORGOTTEN,
     FROM_OPEN_INTENTS,
     FROM_RESET,
     IS_IN_USE,
 )
+from leasekit.records.schema import VERSION
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 # False if the queue has another version, as after a later release has migrated it.
 _IS_SUPPORTED_IN_SCHEMA: Final = (
     f"NOT EXISTS (SELECT 1 FROM {{schema}}leases_schema WHERE version <> {VERSION})"
 )
-_IS_SUPPORTED: Final = _IS_SUPPORTED_IN_SCHEMA.format(schema="")
+IS_SUPPORTED: Final = _IS_SUPPORTED_IN_SCHEMA.format(schema="")
 
 # ---- Intents that keep a name from finishing; see `leasekit.holds.effects`
 
-_HAS_NO_CALL: Final = "(first_open_attempt > attempt)"  # as `Effect.lacks_call`, for an open step
-_INTENTS_OF: Final = f"{FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
+HAS_NO_CALL: Final = "(first_open_attempt > attempt)"  # as `Effect.lacks_call`, for an open step
+INTENTS_OF: Final = f"{FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
 # An OpenIntent.
 _OPEN_INTENT_OF: Final = f"""
-SELECT coalesce(max(CASE WHEN {_HAS_NO_CALL} THEN {OpenIntent.OWED.value} WHEN EXISTS (
+SELECT coalesce(max(CASE WHEN {HAS_NO_CALL} THEN {OpenIntent.OWED.value} WHEN EXISTS (
     SELECT 1 FROM leases_effect AS later WHERE later.name = intent.name
     AND later.epoch > intent.epoch AND later.may_repeat = 0 AND later.state <> 'cleared'
 ) THEN {OpenIntent.BYPASSED.value} ELSE {OpenIntent.NEW.value} + was_reported END), 0)
-{_INTENTS_OF}"""
-HAS_EARLIER_INTENT: Final = f"SELECT 1 {_INTENTS_OF} {{name}} AND intent.epoch < {{epoch}} LIMIT 1"
+{INTENTS_OF}"""
+HAS_EARLIER_INTENT: Final = f"SELECT 1 {INTENTS_OF} {{name}} AND intent.epoch < {{epoch}} LIMIT 1"
 GET_OPEN_INTENT: Final = f"{_OPEN_INTENT_OF} {{name}}"
 _LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt, intent.result_error"
 LIST_OPEN_INTENTS: Final = f"{_LIST_INTENTS} {FROM_OPEN_INTENTS} ORDER BY intent.name, step"
-LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {_INTENTS_OF} {{name}} ORDER BY step"
+LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {INTENTS_OF} {{name}} ORDER BY step"
 
 # ---- Reading one job
 
@@ -59,11 +53,11 @@ _JOB_COLUMNS: Final = """
 name, state, due, attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
 ready_at
 """
-_LEASE_AND_SINK_COLUMNS: Final = """
+LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 """
 LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
-GET_LEASE_AND_SINK: Final = f"SELECT {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}) {FROM_NAME}"
+GET_LEASE_AND_SINK: Final = f"SELECT {LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}) {FROM_NAME}"
 GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
 """
@@ -75,7 +69,7 @@ SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.re
     job.epoch
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
-GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {_IS_SUPPORTED}"
+GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {IS_SUPPORTED}"
 SET_REASON: Final = """
 UPDATE leases_queue SET reason = {reason}, reason_kind = {reason_kind}, lock_waits = {lock_waits}
 WHERE name = {name} AND epoch = {epoch} AND attempt_state <> 'ended' AND state || '' = 'open'
@@ -92,7 +86,7 @@ WHERE name = {name} AND epoch = {epoch} AND attempt_state <> 'ended' AND state |
 _SET_ONE_ATTEMPT: Final = f"""
 attempts = ?, epoch = ?, attempt_state = ?, owner = ?, place = ?,
 reason = ?, reason_kind = ?, lock_waits = ?
-WHERE name = ? AND state || '' = ? AND epoch = ? AND attempts = ? AND {_IS_SUPPORTED}
+WHERE name = ? AND state || '' = ? AND epoch = ? AND attempts = ? AND {IS_SUPPORTED}
 """
 _SET_ATTEMPTS: Final = """
 attempts = new.attempts, epoch = new.epoch, attempt_state = new.attempt_state, owner = new.owner,
@@ -105,7 +99,7 @@ name, old_state, old_epoch, old_attempts
 _WHERE_JOBS_MATCH: Final = f"""
 WHERE (job.name, job.state || '', job.epoch, job.attempts)
     = (new.name, old_state, old_epoch, old_attempts)
-AND {_IS_SUPPORTED}
+AND {IS_SUPPORTED}
 """
 # Assigning to an indexed column rewrites the index entry, even if the value is the same.
 UPDATE_ATTEMPT: Final = RowUpdate(
@@ -178,7 +172,7 @@ UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
 # fetches a longer payload separately, once it knows which jobs fit in its batch.
 MAX_INLINE_BYTES: Final = 4096
 LOCK_NEXT_JOBS: Final = f"""
-{{frequent}} SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name),
+{{frequent}} SELECT job.*, {LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name),
     {statements.FLOOR}
 FROM (
     SELECT -priority AS rank, ready_at AS since, number,
@@ -236,11 +230,11 @@ WHERE coalesce(queue, '') <> CAST({{queue}} AS text)
 OR coalesce(payload, '') <> coalesce(new_payload, '')
 GROUP BY queue, payload, new_payload
 """
-_IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all queues
+IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all queues
 LIST_GIVEN_UP: Final = f"""
-SELECT name FROM leases_queue WHERE state = 'given up' AND {_IN_QUEUE} ORDER BY number
+SELECT name FROM leases_queue WHERE state = 'given up' AND {IN_QUEUE} ORDER BY number
 """
-COUNT_UNKNOWN: Final = f"SELECT count(*) FROM leases_queue WHERE state = 'unknown' AND {_IN_QUEUE}"
+COUNT_UNKNOWN: Final = f"SELECT count(*) FROM leases_queue WHERE state = 'unknown' AND {IN_QUEUE}"
 _WAS_COMPLETED_IN_RANGE: Final = "result IS NOT NULL AND deadline BETWEEN {earliest} AND {latest}"
 LIST_COMPLETED_PAGE: Final = f"""
 SELECT resource FROM lease WHERE resource > {{after}} AND {_WAS_COMPLETED_IN_RANGE}
@@ -250,7 +244,7 @@ ORDER BY resource LIMIT 10000
 # PostgreSQL each statement has its own snapshot, so those of FORGET could decide differently.
 _NEW_GENERATION: Final = f"""
 INSERT INTO leases_generation SELECT {{each_name}}, {{generation}} {{from_names}}
-WHERE NOT EXISTS (SELECT 1 {_INTENTS_OF} {{each_name}})
+WHERE NOT EXISTS (SELECT 1 {INTENTS_OF} {{each_name}})
 """
 _OR_UPDATE_GENERATION: Final = "ON CONFLICT (name) DO UPDATE SET generation = excluded.generation"
 MARK_FINISHED: Final = f"""
@@ -310,232 +304,9 @@ GET_OPERATION_SCOPE: Final = """
 SELECT id, coalesce((SELECT generation FROM leases_generation WHERE name = {name}), '')
 FROM leases_installation
 """
-GET_SCOPE_IF_SUPPORTED: Final = f"{{frequent}} {GET_OPERATION_SCOPE} WHERE {_IS_SUPPORTED}"
+GET_SCOPE_IF_SUPPORTED: Final = f"{{frequent}} {GET_OPERATION_SCOPE} WHERE {IS_SUPPORTED}"
 # The caller appends a parenthesized list of names.
 LIST_GENERATIONS: Final = """
 SELECT resource, coalesce(generation, ''), result IS NOT NULL
 FROM lease LEFT JOIN leases_generation ON name = resource WHERE resource IN
 """
-
-# ---- Effects
-
-HAS_EFFECT_TABLE: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EFFECT_TABLE}'"
-HAS_EFFECTS: Final = "SELECT 1 FROM leases_effect LIMIT 1"
-LOCK_LEASE: Final = GET_LEASE + " {for_update}"
-# In the order in which the queue updates these rows.
-LOCK_NAME: Final = LOCK_JOB, "SELECT 1 FROM sink WHERE resource = {name} {for_update}", LOCK_LEASE
-_EFFECT_COLUMNS: Final = """
-operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
-effect.epoch, call_id, effect.result_error, effect.result, binding
-"""
-_STEP_COLUMNS: Final = _EFFECT_COLUMNS.replace("effect.", "")
-_EXCLUDED_STEP: Final = " ".join(f"excluded.{column}" for column in _STEP_COLUMNS.split())
-# One row, even if the name is not a job or the step is new. It omits the job's OpenIntent, which
-# would read every step.
-GET_STEP: Final = f"""
-{{frequent}}
-SELECT job.state, due, attempts, job.epoch, attempt_state, job.owner, place,
-    reason, reason_kind, lock_waits, ready_at, {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
-    EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}} AND NOT {_HAS_NO_CALL}),
-    {_EFFECT_COLUMNS}
-{FROM_NAME} LEFT JOIN leases_queue AS job ON job.name = {{name}}
-LEFT JOIN leases_effect AS effect ON effect.name = {{name}} AND effect.step = {{step}}
-"""
-_NEW_STEP: Final = """
-{key}, {state}, {attempt}, {first_open_attempt}, {may_repeat}, {was_reported}, {was_resolved},
-{epoch}, {call_id}, {result_error}, {result}, {binding}
-"""
-SAVE_EFFECT: Final = f"""
-{{frequent}} INSERT INTO leases_effect (name, step, {_STEP_COLUMNS})
-VALUES ({{name}}, {{step}}, {_NEW_STEP})
-ON CONFLICT (name, step) DO UPDATE SET ({_STEP_COLUMNS}) = ({_EXCLUDED_STEP})
-"""
-# Until a step is done, `result_error` says how its latest call failed.
-SET_CALL_ERROR: Final = """
-UPDATE leases_effect SET result_error = {error}
-WHERE name = {name} AND step = {step} AND state = 'open' AND call_id = {call_id}
-"""
-_LACKS_RESULT: Final = "effect.state = 'done' AND effect.result_error IS NOT NULL"
-GET_MISSING_RESULT: Final = f"""
-SELECT name, step, attempt, result_error FROM leases_effect AS effect
-WHERE name = {{name}} AND {_LACKS_RESULT} ORDER BY epoch DESC, step LIMIT 1
-"""
-CLEAR_REPEATABLE_STEPS: Final = f"""
-UPDATE leases_effect AS effect SET state = 'cleared'
-WHERE name = {{name}} AND {_LACKS_RESULT} AND may_repeat = 1
-"""
-
-# ---- Changing a step in one statement of PostgreSQL; see `leasekit.records.steps.compare_and_swap`
-
-# Less than the shortest response timeout. An intent that a pooler or the network has held up must
-# not be stored after its caller has given up, and has found nothing to withdraw.
-MAX_SWAP_DELAY_MS: Final = 1000
-
-# CASE takes the locks in the order of LOCK_NAME. After a wait, each query sees the latest row.
-_IS_AS_EXPECTED: Final = f"""(SELECT CASE
-    WHEN (
-        SELECT CASE owner WHEN {{owner}} THEN state ELSE '' END
-        FROM leases_queue WHERE name = {{name}} {{for_update}}
-    ) IS DISTINCT FROM {{job_state}} THEN FALSE
-    WHEN (
-        SELECT fence FROM sink WHERE resource = {{name}} {{for_update}}
-    ) IS DISTINCT FROM {{fence}} THEN FALSE
-    WHEN (
-        SELECT owner = {{owner}} AND deadline > 0 AND result IS NULL
-        FROM lease WHERE resource = {{name}} {{for_update}}
-    ) IS NOT TRUE THEN FALSE
-    ELSE {_IS_SUPPORTED}
-END)"""
-_OLD_STEP: Final = _NEW_STEP.replace("{", "{old_")
-_RECORD_EVENT: Final = f"""
-{INSERT_EVENT} SELECT {{clock}}, {{name}}, {{fence}}, {{owner}}, {{kind}}, {{detail}}
-FROM saved RETURNING 1
-"""
-INSERT_STEP: Final = f"""{{frequent}}
-WITH saved AS (
-    INSERT INTO leases_effect (name, step, {_STEP_COLUMNS}) SELECT {{name}}, {{step}}, {_NEW_STEP}
-    WHERE CASE WHEN {_IS_AS_EXPECTED} THEN {{clock}} <= {{sent_at}} + {MAX_SWAP_DELAY_MS} END
-    ON CONFLICT (name, step) DO NOTHING RETURNING 1
-) {_RECORD_EVENT}"""
-REPLACE_STEP: Final = f"""{{frequent}}
-WITH saved AS (
-    UPDATE leases_effect SET ({_STEP_COLUMNS}) = ({_NEW_STEP})
-    WHERE name = {{name}} AND step = {{step}} AND {_IS_AS_EXPECTED}
-    AND ({_STEP_COLUMNS}) IS NOT DISTINCT FROM ({_OLD_STEP}) RETURNING 1
-) {_RECORD_EVENT}"""
-
-# ---- `status`
-
-COUNT_DONE: Final = f"""
-SELECT queue, 'done', count(*), NULL FROM leases_queue AS job
-WHERE state = 'done' AND {_IN_QUEUE} GROUP BY queue
-"""
-_SHOWN_STATE: Final = """CASE
-    WHEN lease.result IS NOT NULL THEN 'done' WHEN state <> 'open' THEN state
-    WHEN deadline > {now} THEN 'running' WHEN due > {now} OR attempts = 0 THEN 'waiting'
-    ELSE 'free again'
-END"""
-_READY_SINCE: Final = "CASE WHEN due > 0 THEN due ELSE ready_at END"
-# NULL unless a worker could take the job, and 0 if the time at which it was added is unknown.
-_DUE_SINCE: Final = f"""CASE
-    WHEN lease.result IS NOT NULL OR state <> 'open' THEN NULL
-    WHEN deadline > {{now}} OR due > {{now}} THEN NULL
-    WHEN deadline > {_READY_SINCE} THEN deadline ELSE {_READY_SINCE}
-END"""
-_FROM_JOBS: Final = f"FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {_IN_QUEUE}"
-_NOT_DONE: Final = "AND state IN ('open', 'given up', 'cancelled', 'unknown')"
-SUMMARIZE_JOBS_NOT_DONE: Final = f"""
-SELECT queue, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DONE} GROUP BY 1, 2
-"""
-_JOB_STATUS: Final = f"""
-SELECT name, {_SHOWN_STATE}, attempts, due,
-    CASE attempt_state WHEN 'uncounted' THEN lease.owner ELSE job.owner END,
-    reason, reason_kind, queue, priority, lease.owner, deadline, {_DUE_SINCE}
-{_FROM_JOBS}
-"""
-_IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"
-STATUS_OF_JOB: Final = _JOB_STATUS + "AND name = {name}"
-STATUS_OF_ALL_JOBS: Final = _JOB_STATUS + _IN_ORDER
-STATUS_OF_JOBS_NOT_DONE: Final = _JOB_STATUS + _NOT_DONE + _IN_ORDER
-# The same columns for other leases. The caller appends IS_NOT_JOB if the database has a queue.
-_HOLD_STATUS: Final = """
-SELECT resource,
-    CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {now} THEN 'held' ELSE 'unknown' END,
-    0, 0, NULL, NULL, NULL, NULL, 0, owner, deadline, NULL
-FROM lease
-"""
-_IS_HELD: Final = "(deadline > {now} AND result IS NULL)"
-_IS_NAME: Final = f"substr(resource, 1, {len(FILE_SCHEME)}) <> '{FILE_SCHEME}'"
-# The lease of an output file is listed only if no name of its owner stands for it.
-STATUS_OF_HELD_LEASES: Final = f"""
-{_HOLD_STATUS} WHERE {_IS_HELD}
-AND ({_IS_NAME} OR owner NOT IN (SELECT owner FROM lease WHERE {_IS_HELD} AND {_IS_NAME}))
-"""
-STATUS_OF_LEASE: Final = (
-    f"{_HOLD_STATUS} WHERE resource = {{name}} AND (deadline > {{now}} OR result IS NOT NULL)"
-)
-STATUS_OF_UNKNOWN_HOLDS: Final = f"""
-{_HOLD_STATUS} WHERE NOT {_IS_HELD} AND resource IN (SELECT intent.name {FROM_OPEN_INTENTS})
-"""
-STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
-IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
-
-GET_PAYLOAD: Final = "SELECT payload FROM leases_queue AS job WHERE name = {name}"
-LIST_STEPS: Final = f"""
-SELECT step, (SELECT fence FROM sink WHERE resource = {{name}}), {_EFFECT_COLUMNS}
-FROM leases_effect AS effect
-WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
-"""
-LIST_BINDINGS: Final = f"""
-SELECT step, CASE WHEN state = 'open' AND {_HAS_NO_CALL} THEN 'cleared' ELSE state END,
-    epoch, may_repeat, was_resolved, binding
-FROM leases_effect WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
-"""
-# `retry` does not help these jobs. With CROSS JOIN, SQLite reads only their steps.
-LIST_MISSING_RESULTS: Final = f"""
-SELECT job.name, step, attempt, effect.result_error
-FROM leases_queue AS job CROSS JOIN leases_effect AS effect
-WHERE job.state = 'given up' AND effect.name = job.name AND {_LACKS_RESULT} AND may_repeat = 0
-"""
-
-MAX_REQUEUES: Final = 2  # in a row, before `leases status --check` fails
-_EVENTS_OF_JOB: Final = f"FROM leases_event AS event WHERE {has_name('job.name', 'event')}"
-# An attempt that another worker took over during an outage ends as "rejected". Each attempt has an
-# epoch, so only a job with more epochs than counted attempts needs a look at its history.
-LIST_REQUEUED: Final = f"""
-SELECT name FROM leases_queue AS job
-WHERE state = 'open' AND {_IN_QUEUE}
-AND CASE WHEN epoch > attempts + {MAX_REQUEUES} THEN (
-    SELECT count(*) {_EVENTS_OF_JOB} AND kind IN ('requeued', 'rejected')
-    AND detail NOT IN ('{STOPPED_DETAIL}', '{NOT_STARTED_DETAIL}')
-    AND substr(detail, 1, {len(OUTPUT_TAKEN_DETAIL)}) <> '{OUTPUT_TAKEN_DETAIL}'
-    AND substr(detail, 1, {len(POSTPONED_DETAIL)}) <> '{POSTPONED_DETAIL}'
-    AND substr(detail, 1, {len(BLOCKED_DETAIL)}) <> '{BLOCKED_DETAIL}'
-    AND event.number > (
-        SELECT coalesce(max(event.number + 0), 0) {_EVENTS_OF_JOB}
-        AND kind IN ('failed', 'timed_out', 'retried', 'resolved', 'forgotten')
-        AND detail <> '{REOPENED_DETAIL}'
-    )
-) END > {MAX_REQUEUES}
-AND NOT EXISTS (SELECT 1 FROM lease WHERE resource = job.name AND lease.result IS NOT NULL)
-ORDER BY number
-"""
-
-# ---- `leases check`, `leases reconcile` and `leases salvage`
-
-# Starting an attempt stores its epoch in all three tables in one transaction.
-LIST_LOST_ATTEMPTS: Final = """
-SELECT name, job.epoch, coalesce(lease.epoch, 0) AS lease_epoch, coalesce(fence, 0) AS fence
-FROM leases_queue AS job
-LEFT JOIN lease ON lease.resource = name LEFT JOIN sink ON sink.resource = name
-WHERE state <> 'done' AND lease.result IS NULL
-AND (job.epoch > coalesce(lease.epoch, 0) OR job.epoch > coalesce(fence, 0))
-"""
-LIST_UNFINISHED_JOBS: Final = """
-SELECT name FROM leases_queue AS job LEFT JOIN lease ON resource = name
-WHERE state <> 'done' AND lease.result IS NULL
-"""
-LIST_UNFINISHED_WITH_EFFECTS: Final = """
-SELECT DISTINCT name FROM leases_effect LEFT JOIN lease ON resource = name
-WHERE state <> 'forgotten' AND lease.result IS NULL
-"""
-# A name that is done but has no job may have lost its row. If the job is added again, it does not
-# run, so its result is unknown. Only a salvaged database has this table.
-LIST_DONE_WITHOUT_JOB: Final = """
-SELECT resource, epoch FROM lease
-WHERE result IS NOT NULL AND resource NOT IN (SELECT name FROM leases_queue)
-"""
-MARK_LOST_RESULTS: Final = (
-    "CREATE TABLE IF NOT EXISTS leases_salvaged (name TEXT NOT NULL PRIMARY KEY, epoch INTEGER)",
-    f"INSERT OR REPLACE INTO leases_salvaged {LIST_DONE_WITHOUT_JOB}",
-)
-WAS_SALVAGED: Final = "SELECT 1 FROM {tables} WHERE name = 'leases_salvaged'"
-HAS_LOST_RESULT: Final = """
-SELECT 1 FROM leases_salvaged AS lost JOIN lease ON resource = name AND lease.epoch = lost.epoch
-WHERE name = {name}
-"""
-ROW_IS_VALID: Final = """
-state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND attempts >= 0
-"""
-ROW_VERSION: Final = "({0}.epoch, {0}.state <> 'open')"  # orders copies of a row; {0} is the table
-EFFECT_VERSION: Final = "({0}.attempt, {0}.state = 'forgotten', {0}.state = 'done')"  # likewise

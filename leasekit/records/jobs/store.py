@@ -15,11 +15,11 @@ from leasekit.backends.base import (
     worker_id,
 )
 from leasekit.errors import EffectResultUnavailable, TransactionConflict
-from leasekit.records import migrations
+from leasekit.records import migrations, schema
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.records.events.recorder import recorder_for
-from leasekit.records.jobs import schema, sql
+from leasekit.records.jobs import sql
 from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.claims import (
     ADMIT_ALL,
@@ -45,6 +45,7 @@ from leasekit.records.jobs.rows import (
 )
 from leasekit.records.jobs.transitions import AttemptState, JobRecord, Transition
 from leasekit.records.leases import grants, rules, statements
+from leasekit.records.steps import sql as step_sql
 from leases import LARGEST, LeaseRow
 
 
@@ -414,7 +415,9 @@ def _decide_all(
 def _read_evidence(transaction: Transaction, ending: Ending, job: JobRecord | None) -> Evidence:
     evidence, kind = NO_EVIDENCE, ending.verdict.kind
     if kind is VerdictKind.LACKS_RESULT:
-        for row in transaction.select((sql.GET_MISSING_RESULT, {"name": ending.claimed.name}), 0):
+        for row in transaction.select(
+            (step_sql.GET_MISSING_RESULT, {"name": ending.claimed.name}), 0
+        ):
             evidence = evidence._replace(missing_result=str(EffectResultUnavailable(*row)))
     if ending.output_lease and kind is not VerdictKind.SUCCEEDED:
         resource = ending.output_lease.resource

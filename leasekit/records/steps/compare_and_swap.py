@@ -7,10 +7,9 @@ difference, the caller reads the rows and applies the transition again.
 
 from leasekit.backends.base import Parameters, Session
 from leasekit.records.events.model import NewEvent
-from leasekit.records.jobs import sql
 from leasekit.records.jobs.outcomes import NO_REASON
 from leasekit.records.jobs.transitions import AttemptState, JobRecord
-from leasekit.records.steps import stored_format
+from leasekit.records.steps import sql, stored_format
 from leasekit.records.steps.model import Caller, Effect, StepRecord
 from leases import LARGEST, LeaseRow, SinkRow
 

@@ -10,12 +10,13 @@ from leasekit.records.events.model import NewEvent
 from leasekit.records.events.recorder import recorder_for
 from leasekit.records.jobs import sql
 from leasekit.records.leases import grants, rules, statements
+from leasekit.records.steps import sql as step_sql
 from leases import Lease, SinkRow
 
 
 def has_effect_table(session: Session) -> bool:
     """Return whether the database can have intents. A hold creates the table only for an effect."""
-    return bool(session.read((sql.HAS_EFFECT_TABLE, {})).results[0])
+    return bool(session.read((step_sql.HAS_EFFECT_TABLE, {})).results[0])
 
 
 def list_open_intents(session: Session, name: str) -> list[Row]:
@@ -36,7 +37,7 @@ def complete_hold(session: Session, lease: Lease, initial_epoch: int, *, event: 
     in one transaction, because a thread or process that outlives the block can still commit one.
     """
     recorder, name = recorder_for(session), lease.resource
-    templates = [grants.LOCK_SINK, sql.LOCK_LEASE]
+    templates = [grants.LOCK_SINK, step_sql.LOCK_LEASE]
     if has_effect_table(session):
         templates.append(sql.LIST_OPEN_INTENTS_OF_NAME)
 

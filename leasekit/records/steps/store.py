@@ -11,10 +11,11 @@ from leasekit.backends.base import Parameters, Row, Session, Transaction, worker
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
 from leasekit.records.events.recorder import recorder_for
-from leasekit.records.jobs import sql
+from leasekit.records.jobs import report_sql, sql
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.records.jobs.rows import Changes, parse_job, transact
 from leasekit.records.steps import resolutions, stored_format, transitions
+from leasekit.records.steps import sql as step_sql
 from leasekit.records.steps.compare_and_swap import expect_step, swap_step, to_parameters
 from leasekit.records.steps.model import Call, Caller, Effect, StepRecord
 from leasekit.records.steps.step_order import StepOrder
@@ -123,7 +124,7 @@ def add_positions(session: Session, call: Call, positions: Mapping[str, list[int
 
 def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
     """Return each step of a name. One without a binding gets UNKNOWN_BINDING."""
-    return parse_bound_steps(session.read((sql.LIST_BINDINGS, {"name": name})).results[0])
+    return parse_bound_steps(session.read((report_sql.LIST_BINDINGS, {"name": name})).results[0])
 
 
 def parse_bound_steps(rows: Iterable[Row]) -> dict[str, BoundStep]:
@@ -141,7 +142,7 @@ def set_call_error(session: Session, call: Call, error: str) -> None:
     with session.transaction() as transaction:
         text = transaction.make_storable(storable_text(error, MAX_DETAIL_LENGTH))
         parameters = {"name": call.caller.name, "step": call.step, "call_id": call.id}
-        transaction.execute(sql.SET_CALL_ERROR, {**parameters, "error": text})
+        transaction.execute(step_sql.SET_CALL_ERROR, {**parameters, "error": text})
 
 
 def resolve_step(
@@ -183,7 +184,7 @@ def _apply_decision(session: Session, name: str, step: str, transition: StepTran
 
 def read_step(session: Session, name: str, step: str) -> StepRecord:
     """Return what is stored about a step."""
-    ((row,),) = session.read((sql.GET_STEP, {"name": name, "step": step})).results
+    ((row,),) = session.read((step_sql.GET_STEP, {"name": name, "step": step})).results
     return _parse_step(name, row)
 
 
@@ -234,10 +235,10 @@ def update_step(
         changes.add_events(events)
         changes.save()  # first, because it compares the intents as they were
         if changed:
-            transaction.execute(sql.SAVE_EFFECT, {**parameters, **to_parameters(changed)})
+            transaction.execute(step_sql.SAVE_EFFECT, {**parameters, **to_parameters(changed)})
         return new.effect, events
 
-    queries = [(template, parameters) for template in (*sql.LOCK_NAME, sql.GET_STEP)]
+    queries = [(template, parameters) for template in (*step_sql.LOCK_NAME, step_sql.GET_STEP)]
     effect, events = transact(session, queries, apply)
     for event in events:
         log_event(event)

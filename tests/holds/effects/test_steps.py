@@ -27,9 +27,9 @@ from leasekit import (
 from leasekit.backends.sqlite.backend import render_sql
 from leasekit.backends.urls import locate
 from leasekit.records.jobs.operations import read_scope
-from leasekit.records.jobs.sql import GET_STEP
 from leasekit.records.jobs.values import MAX_JSON_BYTES
 from leasekit.records.steps import store
+from leasekit.records.steps.sql import GET_STEP
 from tests.holds.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow

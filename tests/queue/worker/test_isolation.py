@@ -126,7 +126,7 @@ class CrashTest(QueueTestCase):
 
     @slow
     def test_conflicting_jobs_do_not_pass_one_that_has_to_wait(self):
-        crashed, last = "attempts = 1, reason = 'its worker died'", "attempts = 1"
+        crashed, last = "attempts = 1, reason_kind = 'worker died'", "attempts = 1"
         for case in (
             (crashed, last, "default"),
             (last, crashed, "default"),

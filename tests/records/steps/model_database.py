@@ -30,6 +30,7 @@ from leasekit.records.jobs.transitions import AttemptState, JobRecord, OpenInten
 from leasekit.records.leases import grants, rules, statements
 from leasekit.records.leases.rules import is_same_grant
 from leasekit.records.steps import intents
+from leasekit.records.steps import sql as step_sql
 from leasekit.records.steps import store as effect_store
 from leasekit.records.steps.model import Effect, StepRecord
 from leasekit.records.steps.store import StepTransition
@@ -142,7 +143,7 @@ class ModelSession:
     # ---- For `intents.complete_hold`
 
     def read(self, query: Query) -> Snapshot:
-        assert query[0] == sql.HAS_EFFECT_TABLE
+        assert query[0] == step_sql.HAS_EFFECT_TABLE
         return Snapshot(NOW, [[(1,)]])
 
     @contextmanager
@@ -150,7 +151,7 @@ class ModelSession:
         database = self.database
         rows = {
             grants.LOCK_SINK: [database.sink[1:]],
-            sql.LOCK_LEASE: [database.lease[1:]],
+            step_sql.LOCK_LEASE: [database.lease[1:]],
             sql.LIST_OPEN_INTENTS_OF_NAME: [
                 (NAME, STEPS[database.effects.index(intent)], intent.key, intent.attempt)
                 for intent in database.blocking_intents()

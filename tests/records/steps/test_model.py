@@ -5,7 +5,7 @@ from contextlib import closing
 from typing import Final
 
 from leasekit.backends.urls import locate
-from leasekit.records.jobs import schema
+from leasekit.records import schema
 from leasekit.records.jobs.new_jobs import JobOptions
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.leases import statements
@@ -240,7 +240,7 @@ def load(store, database):
     """Replace the contents of a real database with those of a modelled one."""
     session = store.session
     with session.transaction() as transaction:
-        for table in "lease", "sink", schema.QUEUE_TABLE, schema.EFFECT_TABLE:
+        for table in "lease", "sink", "leases_queue", schema.EFFECT_TABLE:
             transaction.execute(f"DELETE FROM {table}", {})
     for step, effect in zip(STEPS, database.effects, strict=True):
         update_step(
