@@ -19,6 +19,7 @@ from tests.support.slow import slow
 
 SEEDS = range(80)
 MAX_DEPTH = 3
+MAX_RETRIES = 10  # inside a call that has failed, every further one raises the same exception
 PAUSES_SECONDS = 0, 0.002, 0.02
 FUNCTION_FAULTS = "refusal", "retry", "error"
 
@@ -127,7 +128,7 @@ class Run:
     async def _call_children(self, held, call, node):
         """Return the names of the exceptions that the node has caught."""
 
-        async def call_child(child):
+        async def call_child(child, retries=MAX_RETRIES):
             try:
                 if child.fault == "cancellation" and held.epoch == 1:
                     return await self._cancel_caller(call(child), self.started[child.number])
@@ -135,8 +136,8 @@ class Run:
             except Exception as error:
                 if not node.catches:
                     raise
-                if isinstance(error, Refused) and child.is_tool:
-                    return await call_child(child)
+                if isinstance(error, Refused) and child.is_tool and retries:
+                    return await call_child(child, retries - 1)
                 return type(error).__name__
             return None
 
