@@ -25,6 +25,16 @@ TIMES: Final = {
     "leases_event": ["recorded_at"],
 }
 HOUR_MS: Final = 3_600_000
+QUEUE_COMMANDS: Final = (
+    "add new",
+    "work --queue empty true",
+    "result done",
+    "status",
+    "cancel backoff",
+    "retry cancelled",
+    "forget done",
+    "run --once other true",
+)
 
 
 def hash_path(path: Path) -> str:

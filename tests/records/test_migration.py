@@ -15,23 +15,13 @@ from leasekit import LeasesError, SchemaTooNew, sql
 from leasekit.records import migrations
 from leasekit.records.events.sql import TABLES as HISTORY_TABLES
 from tests.project.documentation import requires_leasekit_sql
-from tests.records.support import SchemaTestCase
+from tests.records.support import QUEUE_COMMANDS, SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
 RELEASES: Final = "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.27.0"
 CONVERTED_COLUMNS: Final = {("leases_queue", "owner"), ("leases_effect", "call_id")}
-QUEUE_COMMANDS: Final = (
-    "add new",
-    "work --queue empty true",
-    "result done",
-    "status",
-    "cancel backoff",
-    "retry cancelled",
-    "forget done",
-    "run --once other true",
-)
 ADD_ON_REQUEST: Final = """
 import sys
 from leasekit import add

@@ -13,6 +13,7 @@ from leasekit import sql
 from tests.integration.support.backend import PostgresSchemaTestCase
 from tests.integration.support.postgres import server
 from tests.records import test_dumps, test_migration
+from tests.records.support import QUEUE_COMMANDS
 from tests.support.commands import TIMEOUT_SECONDS
 
 # Pauses this schema's migration after it has renamed and altered the old table.
@@ -79,7 +80,7 @@ class StrayCallTest(PostgresSchemaTestCase):
         return [self.dump()[f"leases_{name}"] for name in ("queue", "effect", "schema")]
 
     def test_commands_are_told_the_command(self) -> None:
-        for command in test_migration.QUEUE_COMMANDS:
+        for command in QUEUE_COMMANDS:
             self.assert_fails_in_one_line(*command.split(), expected="`leases migrate`")
 
     def test_empty_batches_are_told_the_command(self) -> None:
