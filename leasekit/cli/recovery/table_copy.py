@@ -12,12 +12,7 @@ from leasekit.cli.recovery.sqlite_pages import GET_ROOT_PAGE, NULL_TYPE, PageRea
 from leasekit.records.events.sql import EVENT_TABLE
 from leasekit.records.jobs.report_sql import EFFECT_VERSION, ROW_VERSION
 from leasekit.records.leases.statements import FLOOR_RESOURCE
-from leasekit.records.schema import (
-    EFFECT_TABLE,
-    GENERATION_TABLE,
-    VERSION,
-    VERSION_TABLE,
-)
+from leasekit.records.schema import EFFECT_TABLE, GENERATION_TABLE, VERSION, VERSION_TABLE
 
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
 # expression that is greatest for the latest version.

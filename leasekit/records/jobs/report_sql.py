@@ -12,13 +12,8 @@ from leasekit.records.events.model import (
     STOPPED_DETAIL,
 )
 from leasekit.records.events.sql import has_name
-from leasekit.records.jobs.sql import (
-    HAS_NO_CALL,
-    IN_QUEUE,
-)
-from leasekit.records.leases.statements import (
-    FROM_OPEN_INTENTS,
-)
+from leasekit.records.jobs.sql import HAS_NO_CALL, IN_QUEUE
+from leasekit.records.leases.statements import FROM_OPEN_INTENTS
 from leasekit.records.steps.sql import EFFECT_COLUMNS, LACKS_RESULT
 
 # ---- `status`

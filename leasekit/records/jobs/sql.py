@@ -8,9 +8,7 @@ that change a lease or a sink row are in `leasekit.records.leases.statements`.
 from typing import Final
 
 from leasekit.backends.base import FILE_SCHEME, RowUpdate
-from leasekit.records.events.model import (
-    NO_EPOCH,
-)
+from leasekit.records.events.model import NO_EPOCH
 from leasekit.records.events.sql import INSERT_EVENT
 from leasekit.records.jobs.transitions import OpenIntent
 from leasekit.records.leases import statements

@@ -3,19 +3,9 @@
 from leasekit.records.jobs import transitions as job_transitions
 from leasekit.records.jobs import values
 from leasekit.records.jobs.outcomes import JobResult
-from leasekit.records.steps.model import (
-    OPERATOR_CALL_ID,
-    Effect,
-    StepRecord,
-    binding_of,
-)
-from leasekit.records.steps.stored_format import (
-    UNKNOWN_BINDING,
-)
-from leasekit.records.steps.transitions import (
-    has_completed,
-    update_job,
-)
+from leasekit.records.steps.model import OPERATOR_CALL_ID, Effect, StepRecord, binding_of
+from leasekit.records.steps.stored_format import UNKNOWN_BINDING
+from leasekit.records.steps.transitions import has_completed, update_job
 from leases import LeaseRow
 
 

@@ -33,20 +33,8 @@ from leasekit.records.jobs import transitions as job_transitions
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.records.jobs.transitions import OpenIntent, Transition
 from leasekit.records.leases.rules import loss_error
-from leasekit.records.steps.model import (
-    OWED_ERROR,
-    Call,
-    Caller,
-    Effect,
-    StepRecord,
-    binding_of,
-)
-from leasekit.records.steps.stored_format import (
-    UNKNOWN_BINDING,
-    Act,
-    Binding,
-    Refusal,
-)
+from leasekit.records.steps.model import OWED_ERROR, Call, Caller, Effect, StepRecord, binding_of
+from leasekit.records.steps.stored_format import UNKNOWN_BINDING, Act, Binding, Refusal
 from leases import Lease
 
 
