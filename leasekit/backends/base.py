@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, Protocol
 
-from leasekit.backends.spool import RowSpool
 from leases import Leases, Sink
+lazy from leasekit.backends.spool import RowSpool
 
 BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
 FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file

@@ -10,8 +10,8 @@ import threading
 from enum import Enum, auto
 from typing import Final
 
-from leasekit.records.jobs.outcomes import Verdict, VerdictKind
 from leases import LeaseLost
+lazy from leasekit.records.jobs.outcomes import Verdict, VerdictKind
 
 LIMIT_ATTRIBUTE: Final = "_leases_is_limit"  # of a TimeoutError
 

@@ -45,8 +45,13 @@ SELECT name FROM {{tables}} WHERE name IN (
     '{EFFECT_TABLE}'
 )
 """
+GET_VERSION_RANGE: Final = "SELECT min(version), max(version) FROM leases_schema"
 _LIST_COLUMNS: Final = "SELECT name FROM {queue_columns}"
 
+_LOCK_ON_POSTGRES: Final = (
+    "SET LOCAL row_security = off",  # so that a policy causes an error, instead of hiding rows
+    "ALTER TABLE leases_queue ALTER due SET NOT NULL",  # only locks it, and requires its owner
+)
 # The owner of an uncounted attempt is empty, and the caller may be a hold of that job's name.
 _FIND_RUNNING_JOB: Final = """
 SELECT name, deadline FROM leases_queue AS job JOIN lease ON resource = name
@@ -185,13 +190,18 @@ def version_of(tables: Collection[str], select: Callable[[str], list[Row]]) -> i
     """Like `read_version`, given the result of LIST_TABLES and a way to run a template."""
     if VERSION_TABLE not in tables:
         return 1 if OLD_QUEUE_TABLE in tables else NO_QUEUE
-    ((recorded,),) = select(schema.GET_VERSION)
+    ((lowest, recorded),) = select(GET_VERSION_RANGE)
     schema.check_version(recorded)
+    if lowest != recorded:  # so some rows are unconverted, and nothing shows which
+        raise LeasesError(
+            f"the queue has both schema version {lowest} and {recorded}, as after a restore over "
+            "existing tables; restore into an empty database, and then run `leases migrate`"
+        )
     if EFFECT_TABLE not in tables:
         return 3 if GENERATION_TABLE in tables else 2
     if recorded is None:  # `leases salvage` can lose the row
-        return VERSION if ("lock_waits",) in select(_LIST_COLUMNS) else 4
-    return VERSION if recorded == VERSION else 4
+        return 5 if ("lock_waits",) in select(_LIST_COLUMNS) else 4
+    return max(int(recorded), 4)
 
 
 def for_version(template: str, version: int) -> str:
@@ -218,9 +228,11 @@ def migrate(session: Session) -> int:
             transaction.change_schema([schema.CREATE_QUEUE])
         else:
             _refuse_running_job(transaction, version, is_server=is_server)
-            _migrate_jobs(transaction, version, is_server=is_server)
-        if version == 4:
-            _migrate_steps(transaction)
+            _add_job_columns(transaction, version, is_server=is_server)
+            if version < 5:
+                _convert_jobs(transaction)
+            if version == 4:
+                _convert_steps(transaction)
         _create_other_tables(transaction, tables, is_server=is_server)
     return version
 
@@ -243,9 +255,8 @@ def _create_other_tables(
 
 def _refuse_running_job(transaction: Transaction, version: int, *, is_server: bool) -> None:
     """Lock the jobs against claims, and raise LeasesError if one of them has an unexpired lease."""
-    if is_server:  # a policy that hides rows must cause an error, or they would stay unconverted
-        lock = for_version("LOCK TABLE leases_queue", version)
-        transaction.change_schema(["SET LOCAL row_security = off", lock])
+    if is_server:
+        transaction.change_schema(for_version(each, version) for each in _LOCK_ON_POSTGRES)
     query = for_version(_FIND_RUNNING_JOB, version), {"caller": worker_id()}
     for name, deadline in transaction.select(query, 0):
         expiry = datetime.fromtimestamp(min(deadline // 1000, _LAST_SECOND), UTC)
@@ -253,10 +264,11 @@ def _refuse_running_job(transaction: Transaction, version: int, *, is_server: bo
             f"cannot migrate the queue from schema version {version} while job {name!r} has a "
             f"lease, which expires at {expiry:%Y-%m-%d %H:%M:%S} UTC; stop the workers of the "
             "earlier release, and run `leases migrate` once they have ended or that time has passed"
+            " (`leases reconcile` ends every lease at once)"
         )
 
 
-def _migrate_jobs(transaction: Transaction, version: int, *, is_server: bool) -> None:
+def _add_job_columns(transaction: Transaction, version: int, *, is_server: bool) -> None:
     if version == 1 and is_server:
         transaction.change_schema(_MOVE_JOBS_ON_POSTGRES)
     elif version == 1:
@@ -272,6 +284,9 @@ def _migrate_jobs(transaction: Transaction, version: int, *, is_server: bool) ->
         for name, definition in schema.QUEUE_COLUMNS.items()
         if name not in existing
     )
+
+
+def _convert_jobs(transaction: Transaction) -> None:
     transaction.change_schema(_CONVERT_JOBS)
     for rows in _read_pages(transaction, _LIST_BLOCKED_JOBS, "name"):
         for name, reason in rows:
@@ -279,7 +294,7 @@ def _migrate_jobs(transaction: Transaction, version: int, *, is_server: bool) ->
                 transaction.execute(_SET_LOCK_WAITS, {"name": name, "lock_waits": int(found[1])})
 
 
-def _migrate_steps(transaction: Transaction) -> None:
+def _convert_steps(transaction: Transaction) -> None:
     transaction.change_schema(["ALTER TABLE leases_effect ADD binding {text}"])
     for rows in _read_pages(transaction, _LIST_BOUND_STEPS, "name", "step"):
         changes = [(*_split_call_id(call_id), name, step) for name, step, call_id in rows]

@@ -26,7 +26,8 @@ STATE_CHECK: Final = """CHECK (
     OR state = 'unknown'
 )"""
 # The JSON columns come last, because SQLite reads a row only as far as a query needs. A migrated
-# table has another order, so every statement names its columns.
+# table has another order, so every statement names its columns. An integer must be NOT NULL; see
+# `RowUpdate`.
 QUEUE_COLUMNS: Final = {
     "number": "{serial} PRIMARY KEY",
     "name": "{text} NOT NULL UNIQUE",

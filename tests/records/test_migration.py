@@ -14,6 +14,7 @@ import leasekit
 from leasekit import LeasesError, SchemaTooNew, sql
 from leasekit.records import migrations
 from leasekit.records.events.sql import TABLES as HISTORY_TABLES
+from leasekit.records.schema import VERSION
 from tests.project.documentation import requires_leasekit_sql
 from tests.records.support import QUEUE_COMMANDS, SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
@@ -192,7 +193,7 @@ class RunningJobTest(SchemaTestCase):
             leasekit.hold("uncounted", db=self.address),
         ):
             self.migrate()
-        self.assertEqual(self.query("SELECT version FROM leases_schema"), [(5,)])
+        self.assertEqual(self.query("SELECT version FROM leases_schema"), [(VERSION,)])
 
     def test_reconcile_ends_a_lease_that_prevents_it(self) -> None:
         self.load_stopped_dump()
@@ -212,7 +213,7 @@ class FirstUseTest(SchemaTestCase):
             self.setUp()
             self.load_stopped_dump()
             self.assert_succeeds(*command.split())
-            self.assertEqual(self.query("SELECT version FROM leases_schema"), [(5,)], command)
+            self.assertEqual(self.query("SELECT version FROM leases_schema"), [(VERSION,)], command)
 
     def run_during_migration(self, *argv: str) -> tuple[int, str, str]:
         self.load_stopped_dump()
@@ -234,7 +235,7 @@ class FirstUseTest(SchemaTestCase):
         self.load_stopped_dump()
         with leasekit.connect(self.address) as db:
             self.assertEqual(leasekit.result("echo", db=db), {"text": "é"})
-        self.assertEqual(self.query("SELECT version FROM leases_schema"), [(5,)])
+        self.assertEqual(self.query("SELECT version FROM leases_schema"), [(VERSION,)])
 
     def test_reader_who_cannot_write_is_told_the_command(self) -> None:
         self.load_stopped_dump()
@@ -421,6 +422,12 @@ class NewerSchemaTest(SchemaTestCase):
     def test_backup_and_salvage_are_refused(self) -> None:
         self.assert_commands_are_refused("backup copy.db", "salvage copy.db")
         self.assertFalse(self.db.with_name("copy.db").exists())
+
+    def test_older_backup_that_was_restored_over_the_tables_is_refused(self) -> None:
+        self.write_new_queue()
+        self.execute("INSERT INTO leases_schema VALUES (4)")
+        for command in "migrate", "check", "status", "add new":
+            self.assert_fails_in_one_line(*command.split(), expected="into an empty database")
 
     def test_functions_raise_schema_too_new(self) -> None:
         self.write_new_queue()

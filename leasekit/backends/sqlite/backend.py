@@ -29,7 +29,6 @@ from leasekit.backends.base import (
     clock,
 )
 from leasekit.backends.retry import call_in_new_session
-from leasekit.backends.spool import RowSpool
 from leasekit.backends.sqlite.idle_checkpoint import IdleCheckpoint
 from leasekit.errors import TransactionConflict
 from leases import (
@@ -42,6 +41,7 @@ from leases import (
     raise_if_interrupt,
     scoped,
 )
+lazy from leasekit.backends.spool import RowSpool
 
 HEADER: Final = b"SQLite format 3\0"
 SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database

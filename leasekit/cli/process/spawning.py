@@ -8,9 +8,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from leasekit.cli.display.shell import quote
 from leasekit.cli.exits import CommandError, ExitStatus
 from leasekit.cli.process.process_table import read_environment
+lazy from leasekit.cli.display.shell import quote
 
 COERCED_LOCALES: Final = "C.UTF-8", "C.utf8", "UTF-8"  # see PEP 538
 

@@ -47,14 +47,15 @@ LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {INTENTS_OF} {{name}} ORDER
 
 # ---- Reading one job
 
-_JOB_COLUMNS: Final = """
+# In the order in which `rows.parse_job` reads them.
+JOB_COLUMNS: Final = """
 name, state, due, attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
 ready_at
 """
 LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 """
-LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
+LOCK_JOB: Final = f"SELECT {JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
 GET_LEASE_AND_SINK: Final = f"SELECT {LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}) {FROM_NAME}"
 GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
@@ -176,7 +177,7 @@ FROM (
     SELECT -priority AS rank, ready_at AS since, number,
         coalesce({{ascii_length}}(payload), 0) AS payload_bytes,
         CASE WHEN {{ascii_length}}(payload) <= {MAX_INLINE_BYTES} THEN payload END AS payload,
-        {_JOB_COLUMNS}
+        {JOB_COLUMNS}
     {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_ADMITTED} AND {_IS_FREE}
     ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job

@@ -7,6 +7,7 @@ from leasekit.records.jobs.sql import (
     HAS_NO_CALL,
     INTENTS_OF,
     IS_SUPPORTED,
+    JOB_COLUMNS,
     LEASE_AND_SINK_COLUMNS,
     LOCK_JOB,
 )
@@ -25,12 +26,12 @@ effect.epoch, call_id, effect.result_error, effect.result, binding
 """
 _STEP_COLUMNS: Final = EFFECT_COLUMNS.replace("effect.", "")
 _EXCLUDED_STEP: Final = " ".join(f"excluded.{column}" for column in _STEP_COLUMNS.split())
+_COLUMNS_OF_JOB: Final = " ".join(f"job.{column}" for column in JOB_COLUMNS.split()[1:])
 # One row, even if the name is not a job or the step is new. It omits the job's OpenIntent, which
 # would read every step.
 GET_STEP: Final = f"""
 {{frequent}}
-SELECT job.state, due, attempts, job.epoch, attempt_state, job.owner, place,
-    reason, reason_kind, lock_waits, ready_at, {LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
+SELECT {_COLUMNS_OF_JOB}, {LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
     EXISTS (SELECT 1 {INTENTS_OF} {{name}} AND intent.step <> {{step}} AND NOT {HAS_NO_CALL}),
     {EFFECT_COLUMNS}
 {FROM_NAME} LEFT JOIN leases_queue AS job ON job.name = {{name}}

@@ -64,6 +64,15 @@ class RunningJobTest(PostgresSchemaTestCase, test_migration.RunningJobTest):
             worker.execute("UPDATE lease SET deadline = 9e12 WHERE resource = 'dead'")
         self.assertIn("job 'dead' has a lease", process.communicate(timeout=TIMEOUT_SECONDS)[1])
 
+    def test_open_transaction_is_named_as_a_cause(self) -> None:
+        self.load_stopped_dump()
+        with (
+            psycopg.connect(options=f"-csearch_path={self.schema}") as reader,
+            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0.2),
+        ):
+            reader.execute("SELECT FROM leases_queue")
+            self.assert_fails_in_one_line("migrate", expected="end any open transaction")
+
 
 class StrayCallTest(PostgresSchemaTestCase):
     """Only `leases migrate` and `add` without names migrate a server's queue."""
@@ -179,6 +188,7 @@ class PrivilegeTest(PostgresSchemaTestCase):
             self.execute(f"SET ROLE {self.role}; LOCK TABLE {table} IN ACCESS SHARE MODE")
 
     def test_role_is_told_that_the_owner_must_migrate(self) -> None:
+        self.execute(f"REVOKE INSERT, UPDATE, DELETE ON {self.queue_table} FROM {self.role}")
         before = self.dump()
         self.assert_fails_in_one_line("migrate", expected="`leases migrate` as the owner")
         self.assertEqual(self.dump(), before)
