@@ -11,9 +11,13 @@ LangGraph is not a dependency of this package. Install it with `langgraph-checkp
 `langgraph-checkpoint-postgres`.
 """
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
 from uuid import UUID
 
-lazy from langgraph.checkpoint.base import BaseCheckpointSaver
+if TYPE_CHECKING:  # optional
+    from langgraph.checkpoint.base import BaseCheckpointSaver
 
 from leasekit.agents.graphs.access import FencedAccess
 from leasekit.agents.graphs.checkpointer import new_checkpointer

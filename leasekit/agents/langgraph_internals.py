@@ -23,7 +23,7 @@ from functools import cache, lru_cache, partial
 from types import FrameType, FunctionType
 from typing import Any, Final, NamedTuple, cast
 lazy import asyncio
-lazy from importlib import metadata
+lazy import importlib.metadata
 
 from leasekit.errors import GiveUp
 from leasekit.holds.gate import WriteGate
@@ -128,8 +128,8 @@ def list_names() -> frozenset[str]:
 def find_old_version() -> str | None:
     """Return the version of LangGraph, if it is known to precede MIN_VERSION."""
     try:
-        version = metadata.version("langgraph")
-    except metadata.PackageNotFoundError:
+        version = importlib.metadata.version("langgraph")
+    except importlib.metadata.PackageNotFoundError:
         return None
     return version if _to_numbers(version) < _to_numbers(MIN_VERSION) else None
 

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
-lazy from concurrent.futures import Future
+lazy import concurrent.futures
 
 from leasekit.backends.base import Backend, Session
 from leasekit.backends.lazy_session import LazySession
@@ -58,9 +58,11 @@ class SharedSession:
             self.close()
         return future.result()
 
-    def submit[Result](self, operation: Callable[[Session], Result]) -> Future[Result]:
+    def submit[Result](
+        self, operation: Callable[[Session], Result]
+    ) -> concurrent.futures.Future[Result]:
         """Like `call`, but always use the background thread, and do not wait."""
-        future: Future[Result] = Future()
+        future: concurrent.futures.Future[Result] = concurrent.futures.Future()
         with self._changed:
             if self._thread is None:
                 thread = threading.Thread(target=self._run, name="leasekit-session", daemon=True)
@@ -96,7 +98,7 @@ class SharedSession:
             return None
 
     def _resolve[Result](
-        self, future: Future[Result], operation: Callable[[Session], Result]
+        self, future: concurrent.futures.Future[Result], operation: Callable[[Session], Result]
     ) -> None:
         if not future.set_running_or_notify_cancel():
             return

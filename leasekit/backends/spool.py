@@ -5,7 +5,7 @@ import marshal
 import weakref
 from collections.abc import Callable, Iterator
 from typing import IO, Any, Final
-lazy from tempfile import TemporaryFile
+lazy import tempfile
 
 from leases import raise_if_interrupt
 
@@ -32,7 +32,7 @@ class RowSpool:
 
     def _open_file(self) -> None:
         try:
-            self._file = TemporaryFile()  # noqa: SIM115
+            self._file = tempfile.TemporaryFile()  # noqa: SIM115
         except OSError as error:  # no directory is writable, so the rows stay in memory
             raise_if_interrupt(error)
             return

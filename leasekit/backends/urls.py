@@ -4,7 +4,7 @@ import errno
 import os
 import re
 from typing import Final
-lazy from urllib.parse import parse_qs, unquote
+lazy import urllib.parse
 
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database, DatabaseArgument
@@ -114,11 +114,11 @@ def _sqlite_path(source: str, url: str) -> str:
     if host:
         forms = "sqlite:///relative.db or sqlite:////absolute/path.db"
         raise ValueError(f"{source}: a SQLite URL has no host; use {forms}")
-    if parse_qs(query).keys() - IGNORED_SQLITE_OPTIONS:
+    if urllib.parse.parse_qs(query).keys() - IGNORED_SQLITE_OPTIONS:
         if re.match(MEMORY_URI, f"{encoded}?{query}"):
             raise ValueError(f"{source} {IN_MEMORY}")
         raise ValueError(f"{source}: unsupported option in the SQLite URL; use sqlite:///PATH")
-    path = unquote(encoded)
+    path = urllib.parse.unquote(encoded)
     _check_path(source, path)
     if path != encoded and os.path.exists(encoded):  # the file that SQLAlchemy 2.0 opens
         raise ValueError(f"{source}: the % in the SQLite URL is ambiguous; use a file path")

@@ -51,8 +51,8 @@ def add(
     Names are unique across all queues of a database. Adding a job again with the same payload and
     queue leaves it unchanged, whatever its state, so the call is idempotent. To repeat a job, give
     each run its own name, such as `"report/2026-12-02"`. The SQLite file and the tables are created
-    if necessary. A call without names also migrates an earlier release's queue, as `leases migrate`
-    does.
+    if necessary. A call with no argument but `db` also migrates an earlier release's queue, as
+    `leases migrate` does.
 
     Args:
         *names: Job names. A name must not be empty, contain NUL, start with `file://` or exceed 16
@@ -113,7 +113,9 @@ def prepare_add(
 ) -> Callable[[Session], int]:
     """Validate the arguments of `add`, and return the call that adds the jobs."""
     options = check_new_jobs(names, payload, queue, delay, priority)
-    return partial(_add, names, options, ()) if names else partial(_migrate, options)
+    if not names and options == JobOptions(DEFAULT_QUEUE, 0, 0, None):  # others mean an empty batch
+        return partial(_migrate, options)
+    return partial(_add, names, options, ())
 
 
 def prepare_add_many(

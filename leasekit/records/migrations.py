@@ -13,11 +13,12 @@ Code that uses the queue first calls `prepare_queue` or `has_queue`, and then re
 """
 
 import re
+import sqlite3
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Final
 from weakref import WeakSet
+lazy import datetime
 lazy import json
-lazy from datetime import UTC, datetime
 
 from leasekit.backends.base import (
     OLD_QUEUE_TABLE,
@@ -33,7 +34,7 @@ from leasekit.backends.base import (
 )
 from leasekit.records import schema
 from leasekit.records.schema import EFFECT_TABLE, GENERATION_TABLE, VERSION, VERSION_TABLE
-from leases import LeasesError
+from leases import LeasesError, suppress_errors
 lazy from leasekit.records.steps import stored_format
 
 NO_QUEUE: Final = 0
@@ -52,6 +53,14 @@ _LOCK_ON_POSTGRES: Final = (
     "SET LOCAL row_security = off",  # so that a policy causes an error, instead of hiding rows
     "ALTER TABLE leases_queue ALTER due SET NOT NULL",  # only locks it, and requires its owner
 )
+_LIST_FORCED_TABLES: Final = """
+SELECT relname::text FROM pg_class
+WHERE relforcerowsecurity AND relnamespace = quote_ident(current_schema())::regnamespace
+AND relname IN (
+    'lease', 'leases_job', 'leases_queue', 'leases_effect', 'leases_schema', 'leases_installation'
+)
+"""
+_SET_FORCE: Final = "ALTER TABLE {} {} FORCE ROW LEVEL SECURITY"
 # The owner of an uncounted attempt is empty, and the caller may be a hold of that job's name.
 _FIND_RUNNING_JOB: Final = """
 SELECT name, deadline FROM leases_queue AS job JOIN lease ON resource = name
@@ -160,6 +169,9 @@ def has_queue(backend: Backend, session: Session | None = None) -> bool:
         migrate(session) if session else backend.call(migrate)
     except PermissionError as error:
         raise LeasesError(f"{describe_old_version(version)} as a user who can write") from error
+    except sqlite3.OperationalError as error:  # the caller may itself have the write lock
+        error.args = (f"{error}; {describe_old_version(version)}",)
+        raise
     return True
 
 
@@ -224,9 +236,11 @@ def migrate(session: Session) -> int:
         version = version_of(tables, lambda template: transaction.select((template, {}), 0))
         if version == VERSION:
             return version
+        forced = _list_forced_tables(transaction) if is_server and version != NO_QUEUE else []
         if version == NO_QUEUE:
             transaction.change_schema([schema.CREATE_QUEUE])
         else:
+            transaction.change_schema(_SET_FORCE.format(each, "NO") for each in forced)
             _refuse_running_job(transaction, version, is_server=is_server)
             _add_job_columns(transaction, version, is_server=is_server)
             if version < 5:
@@ -234,7 +248,15 @@ def migrate(session: Session) -> int:
             if version == 4:
                 _convert_steps(transaction)
         _create_other_tables(transaction, tables, is_server=is_server)
+        if version == 1:  # the table of jobs has a new name
+            forced = [each.replace(OLD_QUEUE_TABLE, QUEUE_TABLE) for each in forced]
+        transaction.change_schema(_SET_FORCE.format(each, "") for each in forced)
     return version
+
+
+def _list_forced_tables(transaction: Transaction) -> list[str]:
+    """Return the tables whose policies would hide rows even from their owner, who migrates."""
+    return [name for (name,) in transaction.select((_LIST_FORCED_TABLES, {}), 0)]
 
 
 def _create_other_tables(
@@ -259,7 +281,7 @@ def _refuse_running_job(transaction: Transaction, version: int, *, is_server: bo
         transaction.change_schema(for_version(each, version) for each in _LOCK_ON_POSTGRES)
     query = for_version(_FIND_RUNNING_JOB, version), {"caller": worker_id()}
     for name, deadline in transaction.select(query, 0):
-        expiry = datetime.fromtimestamp(min(deadline // 1000, _LAST_SECOND), UTC)
+        expiry = datetime.datetime.fromtimestamp(min(deadline // 1000, _LAST_SECOND), datetime.UTC)
         raise LeasesError(
             f"cannot migrate the queue from schema version {version} while job {name!r} has a "
             f"lease, which expires at {expiry:%Y-%m-%d %H:%M:%S} UTC; stop the workers of the "
@@ -334,6 +356,12 @@ def _split_call_id(column: str) -> tuple[str, str | None]:
     call_id, _, text = column.partition(" ")
     if not text:
         return call_id, None
+    with suppress_errors(ValueError, TypeError, LookupError, AttributeError):
+        text = _convert_binding(text)  # a damaged one stays, and fails only its own job
+    return call_id, text
+
+
+def _convert_binding(text: str) -> str:
     digests, entries, accepts_any = json.loads(text)
     fields = {
         name: each for entry in entries if entry[0] is None for name, each in entry[-1].items()
@@ -349,4 +377,4 @@ def _split_call_id(column: str) -> tuple[str, str | None]:
         "refusals": [entry for entry in entries if entry[0] is not None],
         "accepts_any": accepts_any,
     }
-    return call_id, stored_format.encode(stored_format.to_binding(fields))
+    return stored_format.encode(stored_format.to_binding(fields))

@@ -21,7 +21,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final
-lazy from urllib.parse import quote, unquote
+lazy import urllib.parse
 
 # ---- A database URL, all of which is known to be the URL
 
@@ -49,7 +49,9 @@ def redact_url(url: str) -> str:
 
 
 def _redact_libpq_parameter(match: re.Match[str]) -> str:
-    return f"{match[1]}=***" if unquote(match[1]).strip() in _LIBPQ_SECRETS else match[0]
+    return (
+        f"{match[1]}=***" if urllib.parse.unquote(match[1]).strip() in _LIBPQ_SECRETS else match[0]
+    )
 
 
 # ---- A message or a source line, in which other text follows a URL
@@ -178,7 +180,7 @@ def _list_environment_secrets() -> Iterator[str]:
     for name in os.environ:
         value = os.environ.get(name, "").strip() if name.lower().endswith(SECRET_VARIABLES) else ""
         if len(value) >= MIN_VARIABLE_LENGTH:
-            yield from (value, repr(value)[1:-1], quote(os.fsencode(value), safe=""))
+            yield from (value, repr(value)[1:-1], urllib.parse.quote(os.fsencode(value), safe=""))
 
 
 # ---- Secrets that this process has seen, which a message can quote in any words

@@ -102,7 +102,5 @@ class StatErrorTest(QueueTestCase):
 
     def test_error_is_explained_while_the_disk_cannot_be_examined(self):
         error = sqlite3.OperationalError(f"disk I/O error (database: {self.db})")
-        with mock.patch(
-            "leasekit.backends.sqlite.lock_holder.disk_usage", side_effect=PermissionError
-        ):
+        with mock.patch("shutil.disk_usage", side_effect=PermissionError):
             self.assertEqual(explain_error(error), str(error))

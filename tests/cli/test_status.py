@@ -236,7 +236,7 @@ class TableTest(CommandTest):
             with mock.patch("leasekit.cli.commands.status.PAGE_ROWS", 2):
                 listed = json.loads(self.run_in_process("status", "--json")[1])["jobs"]
             table = self.run_in_process("status")[1]
-            with mock.patch("leasekit.backends.spool.TemporaryFile", side_effect=FileNotFoundError):
+            with mock.patch("tempfile.TemporaryFile", side_effect=FileNotFoundError):
                 self.assertEqual([job.name for job in status(db=self.db).jobs], names)
         self.assertEqual([job["name"] for job in listed], names)
         rows = [line.split()[0] for line in table.splitlines() if line.startswith("job/")]

@@ -125,6 +125,14 @@ class RowsTest(SchemaTestCase):
             [(each.partition(" ")[0], " " in each) for (each,) in before],
         )
 
+    def test_damaged_binding_is_kept_and_does_not_prevent_the_migration(self) -> None:
+        self.release = "0.27.0"
+        self.load_stopped_dump()
+        self.execute("UPDATE leases_effect SET call_id = 'id [[1,' WHERE name = 'sent'")
+        self.migrate()
+        rows = self.query("SELECT call_id, binding FROM leases_effect WHERE name = 'sent'")
+        self.assertEqual(rows, [("id", "[[1,")])
+
     def test_null_that_an_operator_supplied_without_a_mark_can_be_corrected(self) -> None:
         self.release = "0.14.0"
         self.load_stopped_dump()
@@ -244,6 +252,15 @@ class FirstUseTest(SchemaTestCase):
             for command in "status", "result done":
                 self.assert_fails_in_one_line(*command.split(), expected="`leases migrate`")
         self.assertEqual(self.db.read_bytes(), before)
+
+    def test_reader_who_has_the_write_lock_is_told_the_command(self) -> None:
+        self.load_stopped_dump()
+        with (
+            closing(sqlite3.connect(self.db)) as connection,
+            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0.1),
+        ):
+            connection.execute("BEGIN IMMEDIATE")
+            self.assert_fails_in_one_line("status", expected="`leases migrate`")
 
     @requires_leasekit_sql
     def test_add_in_a_transaction_is_told_the_command(self) -> None:

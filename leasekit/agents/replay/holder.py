@@ -1,7 +1,7 @@
 """What one holder remembers about its agents, and what that adds to each of its calls."""
 
 from collections.abc import Callable
-lazy from asyncio import CancelledError
+lazy import asyncio
 
 from leasekit.agents import langgraph_internals as internals
 from leasekit.agents.replay.recording import Place, Recording, name_place
@@ -59,7 +59,9 @@ class AgentReplay:
         active.mark = turn.mark(task)
         is_needed = active.list_ancestors() or (active.site and active.site.is_recorded())
         if turn.has_ended and turn.is_in_last_superstep(active.mark) and not is_needed:
-            raise CancelledError("its turn has ended, so the job that resumes it makes this call")
+            raise asyncio.CancelledError(
+                "its turn has ended, so the job that resumes it makes this call"
+            )
         is_saved = self.watch_caller(active) if task.thread in turns else None
         active.step = turn.choose_step(active.step, active.mark, is_saved)
         turn.check_use(active.step, place, may_repeat=active.may_repeat)

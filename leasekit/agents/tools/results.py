@@ -19,7 +19,7 @@ from enum import Enum
 from functools import cached_property, reduce
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, cast, get_args, get_origin
-lazy from zoneinfo import ZoneInfo
+lazy import zoneinfo
 
 from leasekit.agents.tools.arguments import (
     find_unset,
@@ -250,7 +250,7 @@ def _restore_omitted(value: Any, omitted: Omitted, path: str = "") -> Any:
     """Complete a value that was built from JSON, in place where its parts can be changed."""
     if path in omitted and isinstance(value, datetime.datetime) and value.tzinfo:
         with suppress(OverflowError):  # as for `datetime.max`
-            return value.astimezone(ZoneInfo(*omitted[path]))
+            return value.astimezone(zoneinfo.ZoneInfo(*omitted[path]))
     if path in omitted and is_model(value):
         value.model_fields_set.difference_update(omitted[path])
     for key, part in list_children(value) if omitted else ():

@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
-lazy from annotationlib import Format, get_annotations
+lazy import annotationlib
 
 from leasekit.agents import langgraph_internals as internals
 from leasekit.agents.replay.holder import new_call_site
@@ -94,8 +94,10 @@ def make_shared_tool(
 
 def _inspect(function: AnyFunction) -> tuple[inspect.Signature, dict[str, Any]]:
     """Return the signature and the annotations, even if those name types that do not exist."""
-    signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
-    return signature, get_annotations(function, format=Format.FORWARDREF)
+    signature = inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    return signature, annotationlib.get_annotations(
+        function, format=annotationlib.Format.FORWARDREF
+    )
 
 
 def _default_of(parameter: inspect.Parameter) -> object:

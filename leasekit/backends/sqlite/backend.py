@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, nullcont
 from functools import cache
 from itertools import zip_longest
 from typing import Final
-lazy from pathlib import Path
+lazy import pathlib
 
 from leasekit.backends.base import (
     BUSY_TIMEOUT_SECONDS,
@@ -389,7 +389,7 @@ class SQLiteTransaction:
 @scoped
 def connect(path: str, uri_parameters: str = "mode=rw") -> Iterator[sqlite3.Connection]:
     """Open a plain connection to an existing database, and add its path to error messages."""
-    uri = f"{Path(path).as_uri()}?{uri_parameters}"
+    uri = f"{pathlib.Path(path).as_uri()}?{uri_parameters}"
     try:
         with closing(
             sqlite3.connect(uri, uri=True, timeout=BUSY_TIMEOUT_SECONDS, isolation_level=None)

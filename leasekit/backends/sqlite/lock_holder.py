@@ -6,8 +6,8 @@ This module never opens the database files, because closing one would drop this 
 import os
 from collections.abc import Iterator
 from typing import Final
-lazy from glob import glob
-lazy from shutil import disk_usage
+lazy import glob
+lazy import shutil
 
 from leasekit.backends.retry import is_transient
 from leases import suppress_errors
@@ -30,7 +30,7 @@ def explain_error(error: Exception) -> str:
     cause = describe_lock_holder(path)
     if "I/O" in message:
         with suppress_errors(OSError):  # the same fault can affect this call
-            if disk_usage(os.path.dirname(path)).free == 0:
+            if shutil.disk_usage(os.path.dirname(path)).free == 0:
                 cause = "the disk is full"
     return f"{message}; {cause}" if cause else message
 
@@ -111,7 +111,7 @@ def _has_open(pid: str, status: os.stat_result) -> bool:
 def _owns_lock(pid: str, lock: str) -> bool:
     """Return whether a line of /proc/locks belongs to one of a process's descriptors."""
     _, _, description = lock.partition(" ")
-    return any(description in read_proc(file) for file in glob(f"/proc/{pid}/fdinfo/*"))
+    return any(description in read_proc(file) for file in glob.glob(f"/proc/{pid}/fdinfo/*"))
 
 
 def _command_summary(pid: str) -> str:

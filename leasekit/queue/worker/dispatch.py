@@ -1,5 +1,7 @@
 """Turn the handlers that `work` receives into the one function that an executor calls."""
 
+from __future__ import annotations
+
 import math
 import sys
 import time
@@ -11,7 +13,7 @@ from contextlib import (
     ExitStack,
 )
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from leasekit.backends.base import Session, clock
 from leasekit.backends.retry import DATABASE_ERRORS
@@ -28,7 +30,9 @@ from leasekit.records.steps.intents import list_open_intents
 from leasekit.util.callables import check_function, check_takes_held
 from leasekit.util.synchronous import run_synchronously
 from leases import suppress_errors
-lazy from leasekit.queue.worker.sqlalchemy_transactions import Transactions
+
+if TYPE_CHECKING:  # it imports SQLAlchemy
+    from leasekit.queue.worker.sqlalchemy_transactions import Transactions
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]
@@ -121,6 +125,8 @@ def _watch_sqlalchemy() -> Transactions | None:
     # Unlike `sys.modules`, `import_module` waits if another thread is still importing it.
     if not sys.modules.get("sqlalchemy") or import_module("sqlalchemy").__version__ < "1.4":
         return None
+    from leasekit.queue.worker.sqlalchemy_transactions import Transactions
+
     return Transactions()
 
 

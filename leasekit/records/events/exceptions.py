@@ -3,7 +3,7 @@
 import os
 from collections.abc import Iterator
 from typing import Final
-lazy from traceback import format_exception, format_exception_only
+lazy import traceback
 
 import leasekit.errors
 from leasekit.util.redaction import redact_message
@@ -74,7 +74,7 @@ def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:
 
 def _format_message(error: BaseException) -> str:
     try:
-        return " ".join("".join(format_exception_only(error)).split())
+        return " ".join("".join(traceback.format_exception_only(error)).split())
     except Exception as failure:  # from its `__getattr__`, which an SDK may forward to a response
         raise_if_interrupt(failure)
         return type(error).__qualname__
@@ -89,7 +89,7 @@ def format_traceback(error: BaseException | None) -> str:
     if error is None:
         return ""
     try:
-        entries = format_exception(error)
+        entries = traceback.format_exception(error)
     except Exception as failure:  # as in `_format_message`
         raise_if_interrupt(failure)
         return ""

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
 from typing import Final
-lazy from logging import Formatter, Logger, LogRecord, getLogger
+lazy import logging
 
 from leasekit.records.events.exceptions import quotes_secret
 from leasekit.records.events.model import WARNING_KINDS, NewEvent
@@ -62,19 +62,19 @@ def warn_once(message: str, *args: str) -> None:
 
 
 @cache
-def get_logger() -> Logger:
+def get_logger() -> logging.Logger:
     """Return the `leasekit` logger."""
-    logger = getLogger("leasekit")
+    logger = logging.getLogger("leasekit")
     logger.addFilter(_redact)
     return logger
 
 
-def _redact(record: LogRecord) -> bool:
+def _redact(record: logging.LogRecord) -> bool:
     """Hide the secrets in a record. A handler can print `exc_info`, so that may have to go."""
     message = record.getMessage()
     if record.exc_info and (error := record.exc_info[1]):
         with suppress_errors(Exception):  # from its `__getattr__`; the handler reports that
-            record.exc_text = redact_message(Formatter().formatException(record.exc_info))
+            record.exc_text = redact_message(logging.Formatter().formatException(record.exc_info))
         if quotes_secret(error):
             message = f"{message}\n{record.exc_text}"
             record.exc_info = record.exc_text = None

@@ -8,7 +8,7 @@ import re
 from collections import Counter
 from contextlib import suppress
 from typing import Any, Final
-lazy from decimal import Decimal
+lazy import decimal
 
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.util.text import storable_text
@@ -102,7 +102,9 @@ def _to_exact_float(text: str) -> float:
     number = float(text)
     # Other programs print a double with up to 17 digits, even if fewer identify it.
     with suppress(ArithmeticError):  # the exponent is too large even for Decimal
-        if Decimal(text) in map(Decimal, (repr(number), f"{number:.16g}", f"{number:.17g}")):
+        if decimal.Decimal(text) in map(
+            decimal.Decimal, (repr(number), f"{number:.16g}", f"{number:.17g}")
+        ):
             return number
     raise _Altered(f"has a number that would become {number!r}; put it in a string")
 

@@ -7,7 +7,7 @@ counts from before the call, so that a slow call cannot overstate it.
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from leasekit.backends.base import Parameters, Query, Row, Session, Transaction, clock
 from leasekit.backends.retry import ConflictLimit, transact
@@ -16,7 +16,9 @@ from leasekit.records.events.model import NewEvent, start_event
 from leasekit.records.events.recorder import recorder_for
 from leasekit.records.leases import rules, statements
 from leases import Lease, LeaseRow, SinkRow, next_epoch, raise_if_interrupt
-lazy from leasekit.backends.postgres.session import PostgresSession
+
+if TYPE_CHECKING:  # it needs a driver
+    from leasekit.backends.postgres.session import PostgresSession
 
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
 READ_LEASE: Final = "{frequent} " + GET_LEASE  # `fence` reads it for each transaction

@@ -94,6 +94,8 @@ class StrayCallTest(PostgresSchemaTestCase):
 
     def test_empty_batches_are_told_the_command(self) -> None:
         self.assertRaisesRegex(leasekit.LeasesError, "`leases migrate`", leasekit.add_many, {})
+        with self.assertRaisesRegex(leasekit.LeasesError, "`leases migrate`"):
+            leasekit.add(queue="mail")
         process = self.start("add")
         self.assertIn("`leases migrate`", process.communicate("", TIMEOUT_SECONDS)[1])
 
@@ -215,9 +217,13 @@ class FourthVersionPrivilegeTest(PrivilegeTest):
         tables = f"ALL TABLES IN SCHEMA {self.schema}"
         self.execute(f"GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO {self.role}")
 
-    def test_policy_that_hides_rows_from_the_owner_prevents_the_migration(self) -> None:
-        self.execute(f"""
-            ALTER TABLE leases_queue OWNER TO {self.role};
-            ALTER TABLE leases_queue ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""")
+    def test_rows_that_a_policy_hides_from_the_owner_are_converted(self) -> None:
+        for table in self.tables():
+            self.execute(f"ALTER TABLE {table} OWNER TO {self.role}")
         self.addCleanup(self.execute, f"REASSIGN OWNED BY {self.role} TO CURRENT_USER")
-        self.assert_fails_in_one_line("migrate", expected="row-level security")
+        self.execute("ALTER TABLE leases_queue ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+        self.assert_succeeds("migrate")
+        is_forced = "SELECT relforcerowsecurity FROM pg_class WHERE oid = 'leases_queue'::regclass"
+        self.assertEqual(self.query(is_forced), [(True,)])
+        rows = self.query("SELECT attempt_state FROM leases_queue WHERE name = 'dead'")
+        self.assertEqual(rows, [("counted",)])
