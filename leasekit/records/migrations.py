@@ -38,7 +38,7 @@ from leases import LeasesError, suppress_errors
 lazy from leasekit.records.steps import stored_format
 
 NO_QUEUE: Final = 0
-PAGE_SIZE: Final = 1000  # of the rows that Python converts
+PAGE_SIZE: Final = 200  # of the rows that Python converts; few enough for one UPDATE on a server
 _LAST_SECOND: Final = 253_402_300_799  # that a `datetime` can have
 LIST_TABLES: Final = f"""
 SELECT name FROM {{tables}} WHERE name IN (
