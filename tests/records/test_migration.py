@@ -21,7 +21,7 @@ from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
-RELEASES: Final = "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.27.0"
+OLD_DUMPS: Final = "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.27.0"
 CONVERTED_COLUMNS: Final = {("leases_queue", "owner"), ("leases_effect", "call_id")}
 ADD_ON_REQUEST: Final = """
 import sys
@@ -42,7 +42,7 @@ migrations._create_other_tables = create_then_die"""
 @slow
 class RowsTest(SchemaTestCase):
     def each_release(self):
-        for number, self.release in enumerate(RELEASES):
+        for number, self.release in enumerate(OLD_DUMPS):
             if number:
                 self.doCleanups()
                 self.setUp()
