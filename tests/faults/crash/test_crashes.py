@@ -476,7 +476,9 @@ class FaultInjectionTest(unittest.TestCase):
         plan = ROLLBACK_PLAN
         outcomes = set()
         points = [
-            point for point in find_fault_points(plan, "fdatasync") if point.file == DIRECTORY_LABEL
+            point
+            for point in find_fault_points(plan, "fsync", "fdatasync")  # builds of SQLite differ
+            if point.file == DIRECTORY_LABEL
         ]
         for point in points[-4:]:
             with workload_directory(plan) as directory:
