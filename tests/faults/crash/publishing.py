@@ -121,11 +121,13 @@ def run_kills(rng: random.Random, quick: bool, failures: Counter[str]) -> str:
 def run_takeovers(rng: random.Random, quick: bool, failures: Counter[str]) -> str:
     """Supersede a worker after each call on the file or a directory, and return a summary."""
     # Database calls are excluded: a worker paused in a transaction would block the rival's claim.
-    points = [
-        point
-        for point in find_fault_points(jobs=1)
-        if "report.md" in point.file or point.syscall == "fsync"
-    ]
+    points = []
+    is_on_output = False
+    for point in find_fault_points(jobs=1):
+        if point.file != DIRECTORY_LABEL:  # a directory is synced for the latest file in it
+            is_on_output = "report.md" in point.file
+        if is_on_output and (point.file != DIRECTORY_LABEL or point.syscall == "fsync"):
+            points.append(point)
     points = sample_points(points, rng, quick)
     lost = 0
     for point in points:
