@@ -11,6 +11,7 @@ from leasekit import (
     EffectResultUnavailable,
     EffectUnknown,
     add,
+    forget,
     resolve,
     result,
     retry,
@@ -51,6 +52,14 @@ class CorrectionTest(StepTestCase):
         self.assertRaisesRegex(ValueError, "took effect", self.resolve, again=True)
         self.work(self.read_receipt)
         self.assertEqual((result("job"), len(self.calls)), ("m-1", 1))
+
+    def test_forget_erases_the_binding_of_a_resolved_step(self):
+        """That row stays, and a binding can have the message of a refusal."""
+        self.supply_null()
+        self.assertEqual(self.rows("SELECT count(binding) FROM leases_effect"), [(1,)])
+        forget("job")
+        rows = self.rows("SELECT state, binding FROM leases_effect")
+        self.assertEqual(rows, [("forgotten", None)])
 
     @slow
     def test_repeating_the_first_command_does_not_undo_a_correction(self):
