@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
-from functools import cache
+from functools import cache, partial
 from itertools import zip_longest
 from typing import Final
 lazy import pathlib
@@ -35,6 +35,7 @@ from leases import (
     MOUNTED_ALONE,
     FencedSink,
     LeaseTable,
+    _Database,
     describe_shared_mount,
     identify_file,
     is_mounted,
@@ -171,7 +172,7 @@ class SQLiteBackend:
             now = clock()
             with connect_reader(self.address, uri_parameters) as connection:
                 connection.execute("BEGIN")
-                return now, [collect(_execute(connection, query, now)) for query in queries]
+                return now, [collect(_execute(connection.cursor(), each, now)) for each in queries]
 
         if version := idle_version(self.address):
             with suppress(sqlite3.Error):  # a concurrent write can look like corruption
@@ -202,14 +203,18 @@ class _SessionLeaseTable(LeaseTable):
 
     def __init__(self, path: str, timeout_seconds: float) -> None:
         super().__init__(path, timeout=timeout_seconds)
-        self._db.has_user_blocks = False
         self.query = self._db.query
         self.execute = self._db.execute
-        # Unlike the SQL of a `together` block, these statements may change leases and fences.
-        self.execute_in_block = self._db.execute_in_block
         self.sync_earlier_commits = self._db.sync_earlier_commits
-        self.authorizer = self._db.authorizer
         self.idle_checkpoint = IdleCheckpoint(self._db)
+
+    def is_in_transaction(self) -> bool:
+        """Return whether a call that has begun a transaction is still running."""
+        return self._db.in_trusted_transaction
+
+    def transaction(self, queries: Sequence[Query]) -> AbstractContextManager[SQLiteTransaction]:
+        """Implement `Session.transaction`."""
+        return self._db.trusted_transaction(partial(SQLiteTransaction, self._db, queries))
 
     def empty_wal(self) -> None:
         """Checkpoint, and restart the WAL with a commit that cuts off its old frames.
@@ -220,9 +225,9 @@ class _SessionLeaseTable(LeaseTable):
         try:
             self.query("PRAGMA journal_size_limit = 0")
             self._db._checkpoint(durable=True)
-            with self.together() as connection:
-                ((version,),) = connection.execute("PRAGMA user_version")
-                connection.execute(f"PRAGMA user_version = {version}")
+            with self.transaction([("PRAGMA user_version", {})]) as transaction:
+                (((version,),),) = transaction.results
+                transaction.execute(f"PRAGMA user_version = {version}", {})
         finally:
             self.query(f"PRAGMA journal_size_limit = {limit}")
 
@@ -283,28 +288,23 @@ class SQLiteSession:
     def check_standbys(self) -> None:
         """Do nothing, because SQLite has none."""
 
-    @scoped
-    def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
+    def transaction(self, *queries: Query) -> AbstractContextManager[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
-        if self.leases.authorizer.in_block:  # whose failure would undo this transaction
-            cause = "database is locked by the call that a signal handler or finalizer interrupted"
-            raise sqlite3.OperationalError(f"{cause} (database: {self.backend.address})")
-        with self.leases.together() as connection:
-            yield SQLiteTransaction(self.leases, connection, queries)
+        return self.leases.transaction(queries)
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction, which locks every table."""
         if change.numbered_insert and len(change.names) == 1 and self._insert_one(change):
             return [1]
-        with self.leases.together() as connection:
-            shared = {**change.parameters, "now": clock()}
+        with self.leases.transaction(()) as transaction:
+            shared = {**change.parameters, "now": transaction.now}
 
             def for_each_name() -> Iterator[Parameters]:
                 pairs = zip_longest(change.names, change.values)
                 return ({**shared, "name": name, "value": value} for name, value in pairs)
 
             counts = [
-                self.leases.execute_in_block(render_sql(statement), for_each_name())
+                transaction.cursor.executemany(render_sql(statement), for_each_name()).rowcount
                 for statement in change.statements
             ]
             if change.check and counts[0] < len(change.names):
@@ -312,12 +312,12 @@ class SQLiteSession:
                 check_rows(
                     row
                     for parameters in for_each_name()
-                    for row in connection.execute(render_sql(template), parameters).fetchall()
+                    for row in transaction.select((template, parameters))
                 )
             return counts
 
     def _insert_one(self, change: BulkChange) -> bool:
-        """Add one job without a block, which costs more than the insert. Skip an existing one."""
+        """Add one job with a single statement. Skip an existing one."""
         return self._write(*change.to_single_query(), durable=True)
 
     def erase_deleted_rows(self) -> None:
@@ -334,7 +334,7 @@ class SQLiteSession:
         with suppress(sqlite3.OperationalError):  # an outage, which the next write reports
             if identify_file(self.backend.address) != self._file_id:
                 return False
-        return threading.get_ident() == self._thread_id and not self.leases.authorizer.in_block
+        return threading.get_ident() == self._thread_id and not self.leases.is_in_transaction()
 
     def has_left_wal_behind(self) -> bool:
         """Return whether the file was removed or replaced, but its WAL is still in place."""
@@ -352,33 +352,30 @@ class SQLiteTransaction:
 
     has_standbys = False
 
-    def __init__(
-        self, table: _SessionLeaseTable, connection: sqlite3.Connection, queries: Iterable[Query]
-    ) -> None:
-        self._table = table
-        self._connection = connection
+    def __init__(self, database: _Database, queries: Iterable[Query]) -> None:
+        self.cursor = database.connection.plain_cursor()
         self.now = clock()
         self.results = [self.select(query) for query in queries]
 
     def select(self, query: Query, reply_bytes: int = 0) -> list[Row]:
         """Run a query."""
-        return _execute(self._connection, query, self.now).fetchall()
+        return _execute(self.cursor, query, self.now).fetchall()
 
     def change_schema(self, statements: Iterable[str]) -> None:
         """Run DDL."""
         for statement in statements:
-            self._connection.execute(render_sql(statement))
+            self.cursor.execute(render_sql(statement))
 
     def flush(self) -> None:
         """Do nothing, because no statement is deferred."""
 
     def execute(self, statement: str, parameters: Parameters) -> None:
         """Run a statement that may change any number of rows."""
-        self._table.execute_in_block(render_sql(statement), [{**parameters, "now": self.now}])
+        _execute(self.cursor, (statement, parameters), self.now)
 
     def update_rows(self, update: RowUpdate, rows: Sequence[Values]) -> None:
         """Run a statement that must change one row for each tuple of values."""
-        if self._table.execute_in_block(update.one, rows) != len(rows):
+        if self.cursor.executemany(update.one, rows).rowcount != len(rows):
             raise TransactionConflict
 
     def make_storable(self, text: str) -> str:
@@ -434,10 +431,8 @@ def idle_version(path: str) -> tuple[int, int, int] | None:
     return status.st_ino, status.st_mtime_ns, status.st_size
 
 
-def _execute(connection: sqlite3.Connection, query: Query, now: int) -> sqlite3.Cursor:
+def _execute(cursor: sqlite3.Cursor, query: Query, now: int) -> sqlite3.Cursor:
     template, parameters = query
-    # A plain cursor skips the checks that only a user's block needs.
-    cursor = sqlite3.Connection.cursor(connection)
     return cursor.execute(render_sql(template), {**parameters, "now": now})
 
 
