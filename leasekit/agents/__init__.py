@@ -50,7 +50,7 @@ def _find_gate(tool: str) -> WriteGate:
     if work := enclosing_work.get():
         return gate_of(work[-1])
     error = _report_missing_work(f"the tool {tool}")
-    found = filter(None, (each() for each in running_gates.valuerefs()))
+    found = filter(None, (each() for each in running_gates.copy().values()))
     gates = [each for each in found if each.pid == os.getpid() and each.client.needs_renewal()]
     if len(gates) == 1:
         ActiveCall(gates[0].calls, tool).decide(error)

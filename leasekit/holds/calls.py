@@ -239,7 +239,8 @@ class Calls:
     def advance(self, phase: Phase) -> None:
         """Enter a phase, unless the work is past it."""
         with self._lock:
-            self.phase = max(self.phase, phase)
+            if phase > self.phase:
+                self.phase = phase
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
         """Note a decision, and admit only the calls that `phase` allows."""

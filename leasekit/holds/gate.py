@@ -1,11 +1,11 @@
 """Admit the fenced transactions and effects of the user's code only while its work is running."""
 
 import os
+import weakref
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import copy_context
 from functools import partial
 from typing import Any, Final, Literal, Protocol
-from weakref import WeakValueDictionary
 lazy import asyncio
 
 from leasekit.backends.base import Session
@@ -28,7 +28,7 @@ WriteCounts = dict[Any, tuple[Any, int]]  # by transaction: its rows, and its un
 
 # Of the jobs and the holds with `once` whose code is running, except for those inside another.
 # A signal handler's exception can keep one from being removed.
-running_gates: Final[WeakValueDictionary[int, WriteGate]] = WeakValueDictionary()
+running_gates: Final[dict[int, weakref.ref[WriteGate]]] = {}
 
 
 class WriteCounter(Protocol):
@@ -139,6 +139,8 @@ class WriteGate:
 
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
+        if self.calls.phase is Phase.ENDED and not (self.calls.active or self.end_checks):
+            return
         self.calls.close(Phase.ENDED)
         running_gates.pop(id(self), None)
         self.calls.shared_tools.clear()  # they refer to this object, as does the next

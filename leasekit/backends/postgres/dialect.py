@@ -66,7 +66,7 @@ def to_statements(update: RowUpdate, rows: Sequence[Values]) -> list[tuple[str, 
     if len(rows) == 1 or any(map(_is_too_long, columns)):
         return [(_for_one_row(update.one), (*row, 1)) for row in rows]
     types = tuple("bigint" if isinstance(value, int) else "text" for value in rows[0])
-    return [(_for_arrays(update.many, types), (*map(_to_array, columns), len(rows)))]
+    return [(_for_arrays(update.many, types), (*map(_to_array, columns), len(rows), len(rows)))]
 
 
 def _is_too_long(column: Sequence[Any]) -> bool:
@@ -82,18 +82,21 @@ def _for_one_row(template: str) -> str:
 @cache
 def _for_arrays(template: str, types: tuple[str, ...]) -> str:
     columns = ", ".join(f"unnest(%s::{name}[])" for name in types)
-    return REQUIRE_CHANGES.format(remove_index_hints(template).format(rows=f"SELECT {columns}"))
+    # The planner expects few rows from a limit that it cannot evaluate. It would otherwise read a
+    # table of some thousand jobs to find each batch.
+    rows = f"SELECT {columns} LIMIT (SELECT %s)"
+    return REQUIRE_CHANGES.format(remove_index_hints(template).format(rows=rows))
 
 
 def _to_array(column: Sequence[Any]) -> str:
     """Return the text form of an array of integers, or of strings and NULLs."""
     if isinstance(column[0], int):
         return "{" + ",".join(map(str, column)) + "}"
-    items = [
-        "NULL" if text is None else '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
-        for text in column
-    ]
-    return "{" + ",".join(items) + "}"
+    items = {
+        text: "NULL" if text is None else '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+        for text in set(column)  # most columns repeat one or two values
+    }
+    return "{" + ",".join(map(items.__getitem__, column)) + "}"
 
 
 @cache

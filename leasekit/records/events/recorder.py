@@ -107,8 +107,10 @@ def _prepare_tables(session: Session) -> bool:
 
 
 def _to_row(transaction: Transaction, event: NewEvent) -> Values:
-    detail = event.clean_detail().replace(TRACEBACK_SEPARATOR, " ")
-    if event.traceback:
-        detail += TRACEBACK_SEPARATOR + event.traceback
-    detail = detail and transaction.make_storable(detail)
-    return transaction.now, event.name, event.epoch, event.worker, event.kind, detail
+    name, epoch, worker, kind, detail, traceback = event
+    if detail or traceback:
+        detail = event.clean_detail().replace(TRACEBACK_SEPARATOR, " ")
+        if traceback:
+            detail += TRACEBACK_SEPARATOR + traceback
+        detail = transaction.make_storable(detail)
+    return transaction.now, name, epoch, worker, kind, detail

@@ -2,6 +2,7 @@
 
 from collections.abc import Container, Sequence
 from enum import Enum, auto
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import MAX_BATCH_BYTES, Row, Snapshot, Transaction, with_list
@@ -42,7 +43,7 @@ class Search(NamedTuple):
         self, found: Sequence[JobRecord], now: int, *, has_standbys: bool
     ) -> Search | None:
         """Return the state after a transaction that must not claim these jobs yet, or else None."""
-        if any(job.due for job in found):
+        if any(map(attrgetter("due"), found)):
             return self._replace(action=SearchAction.PROMOTE, due_by=now, expired=frozenset())
         if has_standbys:
             expired = frozenset(job.lease for job in found if job.lease.deadline)
@@ -113,8 +114,8 @@ def take_turns(
 
 
 def _parse_candidate(row: Row, queue: str) -> Candidate:
-    _rank, _since, _number, payload_bytes, payload, *columns = row
-    job, (floor,) = parse_job(columns)
+    _rank, _since, _number, payload_bytes, payload = row[:5]
+    job, (floor,) = parse_job(row[5:])
     return Candidate(job._replace(floor=floor) if floor else job, payload_bytes, payload, queue)
 
 
@@ -132,15 +133,16 @@ def claim_batch(
         if len(claims) == request.slots or batch_bytes >= MAX_BATCH_BYTES:
             break
         new = request.transition(old, now)
+        is_open = new.is_open()
         is_skipped = new is old or old.name in request.excluded
-        if new.is_open() and not is_skipped:
+        if is_open and not is_skipped:
             is_skipped = not admission.admits(new)
             admission = admission.beside(new)  # even if it has to wait
         if is_skipped:
             skipped_count += 1
             continue
         changes.replace_job(old, new)
-        if new.is_open():
+        if is_open:
             batch_bytes += payload_bytes
             # Count from before the call, so that a slow one makes the lease seem to end sooner.
             deadline = started_ms + new.lease.deadline - now
@@ -158,8 +160,8 @@ def with_long_payloads(
     transaction: Transaction, claims: list[Claim], candidates: list[Candidate]
 ) -> list[Claim]:
     """Add the payloads that LOCK_NEXT_JOBS left out."""
-    unread = {claim.job.name for claim in claims if claim.payload is None}
-    sizes = {job.name: size for job, size, *_ in candidates if size and job.name in unread}
+    unread = {job.name: size for job, size, payload, _ in candidates if size and payload is None}
+    sizes = unread and {job.name: unread[job.name] for job, *_ in claims if job.name in unread}
     if not sizes:
         return claims
     payloads: dict[str, str] = dict(

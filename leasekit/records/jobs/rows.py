@@ -1,8 +1,8 @@
 """Convert between a `JobRecord` and its rows in the queue table, the lease table and the sink."""
 
 from collections.abc import Callable, Iterable
-from itertools import chain
-from typing import Any, Final
+from functools import lru_cache
+from typing import Final
 
 from leasekit.backends import retry
 from leasekit.backends.base import Query, Row, Session, Transaction, Values
@@ -42,14 +42,14 @@ def job_queries(name: str) -> list[Query]:
 def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
     """Parse the results of `job_queries` for each name. One that is not a job yields None."""
     pairs = zip(results[::2], results[1::2], strict=True)
-    return [parse_job(chain(*job, *others))[0] if job else None for job, others in pairs]
+    return [parse_job(job[0] + others[0])[0] if job else None for job, others in pairs]
 
 
-def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
+def parse_job(row: Row) -> tuple[JobRecord, Row]:
     """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
-    name, state, due, attempts, epoch, attempt_state, owner, place, *rest = row
-    reason, reason_kind, lock_waits, ready_at, *rest = rest
-    lease, sink, (open_intent, *rest) = parse_lease_and_sink(name, rest)
+    name, state, due, attempts, epoch, attempt_state, owner, place = row[:8]
+    reason, reason_kind, lock_waits, ready_at = row[8:12]
+    lease, sink = parse_lease_and_sink(name, row[12:])
     job = JobRecord(
         name,
         state,
@@ -59,20 +59,25 @@ def parse_job(row: Iterable[Any]) -> tuple[JobRecord, list[Any]]:
         _ATTEMPT_STATES[attempt_state],
         owner,
         place,
-        Reason(reason, _REASON_KINDS[reason_kind], lock_waits),
+        _parse_reason(reason, reason_kind, lock_waits),
         lease,
         sink,
         ready_at,
-        open_intent,
+        row[20],
     )
-    return job, rest
+    return job, row[21:]
 
 
-def parse_lease_and_sink(name: str, row: Iterable[Any]) -> tuple[LeaseRow, SinkRow, list[Any]]:
-    """Parse that part of the columns, which are NULL for a missing row. Also return the rest."""
-    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value, *rest = row
+@lru_cache(maxsize=1)  # most jobs have none
+def _parse_reason(text: str | None, kind: str | None, lock_waits: int) -> Reason:
+    return Reason(text, _REASON_KINDS[kind], lock_waits)
+
+
+def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:
+    """Parse the first eight columns, which are NULL for a missing row."""
+    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value = row[:8]
     lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
-    return lease, SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value), rest
+    return lease, SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value)
 
 
 class Changes:

@@ -1,8 +1,8 @@
 """The queue's transactions: read jobs, apply pure transitions, and save the results."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache, partial, reduce
-from typing import NamedTuple
+from functools import cache, lru_cache, partial, reduce
+from typing import Final, NamedTuple
 
 from leasekit.backends.base import (
     BulkChange,
@@ -132,7 +132,7 @@ class JobStore:
     def _next_jobs(self, template: str, request: ClaimRequest, admission: Admission) -> list[Query]:
         """Return a query for each queue, which finds its next jobs that `admission` admits."""
         search = self._search
-        parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **admission._asdict()}
+        parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **_limits(admission)}
         template = _with_count(template, request.slots + search.skipped_count)
         return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
 
@@ -256,7 +256,7 @@ class JobStore:
         def apply(transaction: Transaction) -> tuple[LeaseRow | None, NewEvent | None]:
             (job,) = join_jobs(transaction.results)  # it may have been added in the meantime
             _, (columns,) = transaction.results
-            lease, sink, _ = parse_lease_and_sink(name, columns)
+            lease, sink = parse_lease_and_sink(name, columns)
             if not lease.epoch or (job and job.attempt is not AttemptState.ENDED):
                 return None, None
             # An expired lease is revoked too, because its holder may only be paused.
@@ -381,6 +381,9 @@ class JobStore:
 def _with_count(template: str, count: int) -> str:
     """With the limit as a parameter, a server could not reuse its plan."""
     return template.replace("{count}", str(count))
+
+
+_limits: Final = lru_cache(Admission._asdict)
 
 
 def _is_plain_success(ending: Ending) -> bool:
