@@ -26,6 +26,7 @@ Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
 Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its parameters
 Row = tuple[Any, ...]
+Wait = Callable[[int | None], None]  # sleeps for a time, or until that descriptor is readable
 
 
 class Dialect(dict[str, str]):
@@ -86,6 +87,9 @@ class BulkChange(NamedTuple):
     numbered_insert: str = ""
     values: Sequence[str | None] = ()  # one for each name; without them, `{each_value}` is NULL
     numbers: Sequence[int] = ()  # likewise for `{each_number}`; the backend supplies them
+    # If it adds jobs that are due: their queue, to be announced, and a condition under which a
+    # server can save that round trip.
+    announcement: tuple[str, str] | None = None
 
     def to_single_query(self) -> tuple[str, dict[str, str | int | None]]:
         """Return the only statement, with the parameters for the only name."""
@@ -160,6 +164,15 @@ class Session(Protocol):
 
     def poll(self, query: Query) -> list[Row]:
         """Run a query that is repeated often, and that can find all its rows through indexes."""
+
+    def announce(self, queue: str = "") -> None:
+        """Try to wake the waiting workers of a queue, or of all. No transaction may be open."""
+
+    def wait_for_job(self, queues: Sequence[str], wait: Wait) -> bool:
+        """Call `wait`, and return whether a job was announced since the last call.
+
+        A call that starts to listen returns at once, because a job may have preceded it.
+        """
 
     def try_write(self, template: str, parameters: Parameters) -> bool:
         """Commit one statement of PostgreSQL, which returns a row if it has changed anything.

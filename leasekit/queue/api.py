@@ -241,7 +241,7 @@ def retry(
     backend = locate_existing(db)
     check_single_queue(backend, queue)
     operation = partial(_retry_named, names) if names else partial(_retry_given_up, queue)
-    return _call_with_store(backend, operation)
+    return _call_and_announce(backend, operation)
 
 
 def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> None:
@@ -250,7 +250,7 @@ def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> No
     def is_selected(job: JobRecord) -> bool:
         return _is_given_up(job) and job.reason.text == reason
 
-    _call_with_store(locate_existing(db), lambda store: _retry_one(store, name, is_selected))
+    _call_and_announce(locate_existing(db), lambda store: _retry_one(store, name, is_selected))
 
 
 def _retry_given_up(queue: str | None, store: JobStore) -> list[str]:
@@ -306,7 +306,7 @@ def wake(name: str, *, db: DatabaseArgument = None) -> bool:
     def update(store: JobStore) -> JobRecord | None:
         return retry_briefly(partial(store.update, name, transitions.wake)).job
 
-    job = _call_with_store(locate_existing(db), update)
+    job = _call_and_announce(locate_existing(db), update)
     if job is None:
         raise JobNotFound(name)
     return job.is_open()
@@ -374,7 +374,7 @@ def resolve(
     def record(store: JobStore) -> None:
         retry_briefly(partial(apply, store.session, name, step, attempt))
 
-    _call_with_store(locate_existing(db), record)
+    _call_and_announce(locate_existing(db), record)
 
 
 def _unresolved_error(action: str, name: str) -> ValueError:
@@ -460,6 +460,17 @@ def _run_and_log(transaction: Callable[[], JobUpdate]) -> JobUpdate:
     for event in update.events:
         log_event(event)
     return update
+
+
+def _call_and_announce[Result](backend: Backend, operation: Callable[[JobStore], Result]) -> Result:
+    """Run an operation that can make jobs due, and wake the waiting workers."""
+
+    def call(store: JobStore) -> Result:
+        result = operation(store)
+        store.session.announce()
+        return result
+
+    return _call_with_store(backend, call)
 
 
 def _call_with_store[Result](backend: Backend, operation: Callable[[JobStore], Result]) -> Result:

@@ -1,15 +1,14 @@
 """Start background threads that do not receive signals, and wake one thread from another."""
 
+import _signal  # type: ignore[import-not-found]
 import os
 import signal
 import threading
-from functools import cache
+from collections.abc import Sequence
 from types import BuiltinFunctionType
-from typing import Final
+lazy import select
 
 from leases import suppress_errors
-
-_all_signals: Final = cache(signal.valid_signals)  # as slow as starting a thread
 
 
 class Wakeup:
@@ -33,6 +32,16 @@ class Wakeup:
         return self._lock.acquire(timeout=timeout_seconds)
 
 
+def wait_until_readable(descriptors: Sequence[int], timeout_seconds: float) -> list[int]:
+    """Return the descriptors that have input, or none after the timeout."""
+    if not hasattr(select, "poll"):  # on Windows, and under eventlet
+        return select.select(descriptors, [], [], timeout_seconds)[0]
+    poll = select.poll()  # which accepts any number, unlike `select`
+    for descriptor in descriptors:
+        poll.register(descriptor, select.POLLIN)
+    return [descriptor for descriptor, _ in poll.poll(1000 * timeout_seconds)]
+
+
 def are_threads_greenlets() -> bool:
     """Return whether gevent or eventlet has replaced threads. Greenlets share their signals."""
     return not isinstance(threading.get_ident, BuiltinFunctionType)
@@ -43,9 +52,10 @@ def start_with_signals_blocked(thread: threading.Thread) -> None:
     if os.name != "posix" or are_threads_greenlets():
         thread.start()
         return
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    # The wrapper in `signal` converts each number to an enum, which takes longer than the start.
+    mask = _signal.pthread_sigmask(signal.SIG_BLOCK, ())
     try:
-        signal.pthread_sigmask(signal.SIG_BLOCK, _all_signals())  # can raise a pending interrupt
+        _signal.pthread_sigmask(signal.SIG_BLOCK, _signal.valid_signals())  # can raise an interrupt
         thread.start()
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        _signal.pthread_sigmask(signal.SIG_SETMASK, mask)

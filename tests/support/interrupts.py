@@ -86,14 +86,14 @@ def _is_in_finalizer(frame):
 
 
 def interrupt_each_step(call):
-    """Raise KeyboardInterrupt at each call and line of contextlib in turn, and yield it in a list.
+    """Raise KeyboardInterrupt at each call and line of `scoped` and contextlib; yield it in a list.
 
     The list has the only reference, so clearing it closes any generator that the traceback keeps.
     """
     for step in itertools.count(1):
         interrupts = _interrupt(call, step)
         if not interrupts:
-            assert step > 1, "the call does not use contextlib"
+            assert step > 1, "the call uses no context manager"
             return
         yield interrupts
         interrupts.clear()
@@ -103,7 +103,8 @@ def _interrupt(call, step):
     steps = itertools.count(1)
 
     def trace(frame, event, _):
-        if frame.f_code.co_filename != contextlib.__file__:
+        code = frame.f_code
+        if code.co_filename != contextlib.__file__ and not code.co_qualname.startswith("_Scope."):
             return None
         if event in ("call", "line") and next(steps) == step:
             raise KeyboardInterrupt

@@ -9,6 +9,7 @@ from leasekit import Held
 from leasekit.backends.base import Session
 from leasekit.backends.urls import locate
 from leasekit.queue.work import work
+from leasekit.util.threads import wait_until_readable
 from leases import Leases, Sink
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
@@ -40,6 +41,10 @@ class FastForwardClock:
     def sleep(self, seconds: float) -> None:
         self.offset_ns += int(seconds * 10**9)
 
+    def wait_until_readable(self, descriptors: list[int], seconds: float) -> None:
+        if not wait_until_readable(descriptors, 0):
+            self.sleep(seconds)
+
 
 class QueueTestCase(HoldTestCase):
     """Give each test its own queue, and skip the worker's sleeps."""
@@ -48,9 +53,9 @@ class QueueTestCase(HoldTestCase):
         super().setUp()
         self.clock = FastForwardClock()
         for module in ("backends.base", "queue.worker.loop", "queue.worker.polling"):
-            patch = mock.patch(f"leasekit.{module}.time", self.clock)
-            patch.start()
-            self.addCleanup(patch.stop)
+            self.enterContext(mock.patch(f"leasekit.{module}.time", self.clock))
+        wait = self.clock.wait_until_readable
+        self.enterContext(mock.patch("leasekit.queue.worker.loop.wait_until_readable", wait))
 
     def jobs(self, columns: str = "name, state, attempts") -> list[tuple[str | int | None, ...]]:
         """Return `columns` of each job, in the order in which the jobs were added."""

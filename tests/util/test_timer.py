@@ -1,5 +1,6 @@
 """The timer that a worker's time limits share."""
 
+import _signal
 import os
 import queue
 import signal
@@ -71,9 +72,9 @@ class SharedTimerTest(unittest.TestCase):
                 raise KeyboardInterrupt
             return previous
 
-        set_mask = signal.pthread_sigmask
+        set_mask = _signal.pthread_sigmask
         before = set_mask(signal.SIG_BLOCK, ())
-        with mock.patch("signal.pthread_sigmask", set_mask_then_interrupt):
+        with mock.patch("_signal.pthread_sigmask", set_mask_then_interrupt):
             self.assertRaises(KeyboardInterrupt, self.timer.call_later, LONG_SECONDS, print)
         self.assertEqual(set_mask(signal.SIG_SETMASK, before), before)
 

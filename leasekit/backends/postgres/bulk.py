@@ -23,9 +23,11 @@ _FROM_ONE_NAME: Final = f"FROM ({SHARE_CHANGES}, {{name}} AS name, {{value}} AS 
 
 
 def single_insert(change: BulkChange) -> Query:
-    """Return an insert of one job as a single statement, which also takes the lock."""
+    """Return an insert of one job, which also takes the lock. Its row says whether to announce."""
     template, parameters = change.to_single_query()
-    return template.replace("{from_names}", _FROM_ONE_NAME) + "RETURNING 1", parameters
+    is_needless = change.announcement[1] if change.announcement else "TRUE"
+    insert = template.replace("{from_names}", _FROM_ONE_NAME)
+    return f"{insert} RETURNING NOT {is_needless}", parameters
 
 
 def split_names(change: BulkChange) -> list[slice]:

@@ -85,6 +85,7 @@ Statement = tuple[str, NamedValues]
 
 BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
 COMMIT: Final = "COMMIT"
+UNLISTEN: Final = "UNLISTEN *"
 # A server process keeps waiting for the standbys after its client has gone. With the lock, that
 # client's retries time out instead of using up the server's connections.
 COMMIT_WITH_STANDBYS: Final = f"""
@@ -376,7 +377,7 @@ class ConnectionManager:
         bound_queries = [self.bind(query, values) for query, values in queries]
         allowance = self._allow_transfer(sum(map(len, bound_queries)))
         # The server keeps the whole message of a PREPARE, and copies it for each EXECUTE.
-        can_prepare = queries and not allowance and self._is_direct()
+        can_prepare = queries and not allowance and self.is_direct()
         definitions = self._prepared.take_definitions() if can_prepare else []
         try:
             cursor = self._send("; ".join([*setup, *definitions, *allowance, *bound_queries]))
@@ -394,10 +395,10 @@ class ConnectionManager:
         self.server, self._server_seen_at = ServerState(*state[:-1]), time.monotonic()
         if definitions:
             self._prepared.confirm()
-        self._may_prepare &= self._is_direct()
+        self._may_prepare &= self.is_direct()
         return results
 
-    def _is_direct(self) -> bool:
+    def is_direct(self) -> bool:
         """Compare the process IDs, because a pooler gives its clients one of its own making."""
         return self.server.pid == self.connection.pgconn.backend_pid
 
@@ -452,6 +453,12 @@ class ConnectionManager:
     def execute_batch(self, statements: Sequence[str]) -> None:
         """Run bound statements together, without committing."""
         self._send_batch(statements)
+
+    @_busy
+    def execute_alone(self, sql: str) -> None:
+        """Send statements outside any transaction, unless one is open."""
+        if self._is_idle() and self.connection.autocommit:
+            self._send(sql)
 
     def clear_lock_deadline(self) -> None:
         """Stop limiting the total time for which the current transaction waits for locks."""
@@ -518,8 +525,12 @@ class ConnectionManager:
         self, statements: Sequence[str], describe_error: Callable[[psycopg.Error], str]
     ) -> None:
         """Run statements and commit, in one round trip. Raise OutcomeUnknown as `commit` does."""
+        connection = self.connection
+        unlisten = [UNLISTEN] if connection.is_listening else []
         with self._detect_lost_commit(describe_error):
-            self._send_batch([*statements, self._commit_sql()])
+            self._send_batch([*statements, *unlisten, self._commit_sql()])
+        connection.is_listening = False
+        connection.notifications.clear()
 
     def _commit_sql(self) -> str:
         if self.server.has_standbys:

@@ -8,6 +8,7 @@ import math
 import os
 import re
 import selectors
+from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from typing import Any, Final
@@ -117,9 +118,13 @@ class Connection(psycopg.Connection[TupleRow]):
         ended: Whether `commit()` or `rollback()` has been called.
         limit: How long the server may be silent during a call, in seconds. Unlimited by default.
         check_block: Once a block has had the connection, it can refuse each operation by raising.
+        is_listening: Whether a worker has sent LISTEN; see `announcements`.
+        may_listen: False if the server has refused that.
+        notifications: The latest that a query has received since `take_notifications`, if any.
     """
 
-    ended = False
+    ended = is_listening = False
+    may_listen = True
     check_block: Callable[[], None] | None = None
     limit = math.inf
 
@@ -127,6 +132,8 @@ class Connection(psycopg.Connection[TupleRow]):
         self._pid = os.getpid()
         self._selectors: dict[int, selectors.BaseSelector] = {}  # by event; they need no closing
         super().__init__(*args, **kwargs)
+        self.notifications: deque[psycopg.Notify] = deque(maxlen=1)
+        self.add_notify_handler(self.notifications.append)
 
     def __del__(self, getpid: Callable[[], int] = os.getpid) -> None:  # `os` can be gone at exit
         if getpid() == self._pid:  # psycopg would warn a forked child to close the connection
@@ -169,6 +176,13 @@ class Connection(psycopg.Connection[TupleRow]):
     def has_input(self) -> bool:
         """Return whether the server has sent something unasked, as it does when it disconnects."""
         return bool(self._poll(selectors.EVENT_READ, 0))
+
+    def take_notifications(self) -> bool:
+        """Read what the server has sent, and return whether any notification has arrived."""
+        self.pgconn.consume_input()
+        has_any = bool(list(iter(self.pgconn.notifies, None)) or self.notifications)
+        self.notifications.clear()
+        return has_any
 
     def _poll(self, event: int, timeout_seconds: float) -> int:
         """Wait for the socket, and return the events that are ready."""

@@ -26,9 +26,11 @@ from leasekit.backends.base import (
     ServerLocation,
     Snapshot,
     Values,
+    Wait,
     clock,
 )
 from leasekit.backends.retry import call_in_new_session
+from leasekit.backends.sqlite.announcements import Announcements
 from leasekit.backends.sqlite.idle_checkpoint import IdleCheckpoint
 from leasekit.errors import TransactionConflict
 from leases import (
@@ -203,6 +205,7 @@ class _SessionLeaseTable(LeaseTable):
 
     def __init__(self, path: str, timeout_seconds: float) -> None:
         super().__init__(path, timeout=timeout_seconds)
+        self.real_path = self._db._real_path
         self.query = self._db.query
         self.execute = self._db.execute
         self.sync_earlier_commits = self._db.sync_earlier_commits
@@ -240,7 +243,8 @@ class SQLiteSession:
         self.busy_timeout_seconds = timeout_seconds
         self.leases = _SessionLeaseTable(backend.address, timeout_seconds)
         self._thread_id = threading.get_ident()
-        self._wal_path = f"{os.path.realpath(backend.address)}-wal"
+        self._wal_path = f"{self.leases.real_path}-wal"
+        self._announcements = Announcements(self.leases.real_path)
         try:
             self.sink = FencedSink(self.leases)
             self._file_id = identify_file(backend.address)
@@ -272,6 +276,14 @@ class SQLiteSession:
         self.leases.idle_checkpoint.run_if_due()
         return rows
 
+    def announce(self, queue: str = "") -> None:
+        """Try to wake the waiting workers of all queues."""
+        self._announcements.send()
+
+    def wait_for_job(self, queues: Sequence[str], wait: Wait) -> bool:
+        """Call `wait`, and return whether a job was announced for any queue."""
+        return self._announcements.wait(wait)
+
     def try_write(self, template: str, parameters: Parameters) -> bool:
         """Return False, because SQLite has no round trips to save."""
         return False
@@ -294,8 +306,13 @@ class SQLiteSession:
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction, which locks every table."""
-        if change.numbered_insert and len(change.names) == 1 and self._insert_one(change):
-            return [1]
+        is_one_job = change.numbered_insert and len(change.names) == 1
+        counts = [1] if is_one_job and self._insert_one(change) else self._execute_each(change)
+        if change.announcement and counts[0]:
+            self.announce()
+        return counts
+
+    def _execute_each(self, change: BulkChange) -> list[int]:
         with self.leases.transaction(()) as transaction:
             shared = {**change.parameters, "now": transaction.now}
 
@@ -343,6 +360,7 @@ class SQLiteSession:
 
     def close(self) -> None:
         """Close the connection."""
+        self._announcements.close()
         self.leases.idle_checkpoint.close()
         self.leases.close()
 

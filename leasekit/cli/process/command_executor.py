@@ -27,6 +27,7 @@ from leasekit.queue.worker.exits import HandlerExit
 from leasekit.queue.worker.loop import Executor, Worker
 from leasekit.records.jobs.names import NAME_PLACEHOLDER
 from leasekit.records.jobs.outcomes import Verdict, VerdictKind
+from leasekit.util.threads import wait_until_readable
 
 CANNOT_START_STATUSES: Final = ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE
 
@@ -57,13 +58,21 @@ class CommandExecutor(Executor):
         self._running[attempt] = self._run_logged(attempt)
         self._resume(attempt, None)
 
-    def wait(self, timeout_seconds: float) -> None:
-        """Supervise the commands until one has ended, or until the timeout."""
+    def wait(self, timeout_seconds: float, announcer: int | None = None) -> None:
+        """Supervise the commands until one has ended, `announcer` is readable, or the timeout."""
         deadline = time.monotonic() + timeout_seconds
         count = len(self._running)
         self.progress.update(count)
         while self._running and len(self._running) == count and time.monotonic() < deadline:
             self._supervise()
+            if announcer is not None and wait_until_readable([announcer], 0):
+                return
+
+    def wait_while_idle(self, timeout_seconds: float, announcer: int) -> None:
+        """Wait for a job, and then consume the signals."""
+        self.progress.update(0)
+        super().wait_while_idle(timeout_seconds, announcer)
+        self._signals.sleep(0)
 
     def is_busy(self) -> bool:
         """Return whether any command is running."""

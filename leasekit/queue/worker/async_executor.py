@@ -11,11 +11,11 @@ from leasekit.holds.calls import EndCheck
 from leasekit.holds.held import Held, gate_of
 from leasekit.queue.worker import exits, handlers
 from leasekit.queue.worker.attempt import Attempt
-from leasekit.queue.worker.executors import wait_for_batch
+from leasekit.queue.worker.executors import Endings
 from leasekit.queue.worker.exits import HandlerExit
 from leasekit.queue.worker.loop import Worker
 from leasekit.util.tasks import wait_despite_cancellation
-from leasekit.util.threads import Wakeup, start_with_signals_blocked
+from leasekit.util.threads import start_with_signals_blocked
 from leases import suppress_errors
 
 
@@ -31,7 +31,7 @@ class AsyncExecutor:
         self._running: set[Attempt] = set()
         self._submitted: list[Attempt] = []  # that the loop has yet to receive
         self._timed_out: set[Attempt] = set()  # whose tasks were cancelled, and have not ended
-        self._wakeup = Wakeup()
+        self._wakeup = Endings()
         self._is_stopping = False
         self._error: BaseException | None = None
         worker.sleep = self.wait
@@ -177,20 +177,24 @@ class AsyncExecutor:
         self._running.add(attempt)
         self._submitted.append(attempt)
         if attempt.claimed.staging_dir:  # setting up the next job's output can take long
-            self._hand_over()
+            self.start_batch()
 
-    def _hand_over(self) -> None:
+    def start_batch(self) -> None:
         """Wake the loop once, or the two threads would pass the GIL back and forth for each job."""
         attempts, self._submitted = self._submitted, []
         if attempts:
             self._loop.call_soon_threadsafe(self._start_tasks, attempts, context=self._context)
 
-    def wait(self, timeout_seconds: float) -> None:
-        """Return when a handler has ended or `run` was cancelled, or after the timeout."""
-        self._hand_over()
-        wait_for_batch(self._wakeup, self._running, timeout_seconds)
+    def wait(self, timeout_seconds: float, announcer: int | None = None) -> None:
+        """Like `Executor.wait`, but also return when `run` was cancelled."""
+        self.start_batch()  # an error can have cut it short
+        self._wakeup.wait_for_batch(self._running, timeout_seconds, announcer)
         if self._loop.is_closed():
             self._worker.stop()
+
+    def wait_while_idle(self, timeout_seconds: float, announcer: int) -> None:
+        """Like `wait`."""
+        self.wait(timeout_seconds, announcer)
 
     def detach(self, attempt: Attempt) -> bool:
         """Stop waiting for a task that ignores its cancellation, unless the loop is blocked."""
@@ -201,6 +205,7 @@ class AsyncExecutor:
 
     def stop(self) -> None:
         """Cancel the running tasks."""
+        self._wakeup.close()
         with suppress_errors(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._cancel)
 

@@ -6,25 +6,60 @@ from collections.abc import Callable, Sized
 from contextvars import copy_context
 from queue import SimpleQueue
 from typing import Final
+lazy import socket
 
 from leasekit.holds.held import Held
 from leasekit.queue.worker import django_connections
 from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.handlers import end_handler, run_handler
-from leasekit.util.threads import Wakeup
+from leasekit.queue.worker.loop import Executor
+from leasekit.util.threads import Wakeup, wait_until_readable
+from leases import suppress_errors
 
 # Less than the commit that it can save. Windows would round any wait up to about 15 ms.
 BATCH_DELAY_SECONDS: Final = 0.0 if os.name == "nt" else 0.0002
 
 
-def wait_for_batch(ended: Wakeup, running: Sized, timeout_seconds: float) -> None:
-    """Wait for a handler to end, and then for as long as the others follow it immediately."""
-    while ended.wait(timeout_seconds):
-        timeout_seconds = BATCH_DELAY_SECONDS if running else 0
+class Endings(Wakeup):
+    """Wakes the worker when handlers have ended. It can wait for a descriptor at the same time."""
+
+    _sockets: tuple[socket.socket, socket.socket] | None = None
+    _is_selecting = False
+
+    def set(self) -> None:
+        """End the current wait, or the next one if the worker is not waiting."""
+        super().set()
+        if self._is_selecting and self._sockets:
+            self._is_selecting = False
+            with suppress_errors(OSError):  # the worker has stopped
+                self._sockets[1].send(b"\0")
+
+    def wait_for_batch(self, running: Sized, timeout_seconds: float, announcer: int | None) -> None:
+        """Wait for a handler to end, and then for as long as the others follow it immediately."""
+        if announcer is not None:
+            with suppress_errors(OSError):  # the process has run out of descriptors
+                self._select(announcer, timeout_seconds)
+                timeout_seconds = 0
+        while self.wait(timeout_seconds):
+            timeout_seconds = BATCH_DELAY_SECONDS if running else 0
+
+    def _select(self, announcer: int, timeout_seconds: float) -> None:
+        reader, _ = self._sockets = self._sockets or socket.socketpair()
+        self._is_selecting = True
+        if self._lock.locked():  # so a later `set` finds the worker selecting
+            ready = wait_until_readable([announcer, reader.fileno()], timeout_seconds)
+            if reader.fileno() in ready:
+                reader.recv(4096)
+        self._is_selecting = False
+
+    def close(self) -> None:
+        """Release the descriptors."""
+        for each in self._sockets or ():
+            each.close()
 
 
-class ThreadExecutor:
-    """An `Executor` that starts up to one thread per slot, as jobs need them.
+class ThreadExecutor(Executor):
+    """Starts up to one thread per slot, as jobs need them.
 
     The threads do not block signals, because a handler's subprocesses would inherit that.
     """
@@ -34,7 +69,7 @@ class ThreadExecutor:
         self._context = copy_context()  # of the caller of `work`; each handler gets a copy
         self._threads: list[threading.Thread] = []
         self._submitted: SimpleQueue[Attempt | None] = SimpleQueue()  # None ends the threads
-        self._ended = Wakeup()
+        self._ended = Endings()
         self._running: dict[Attempt, threading.Thread | None] = {}  # None until it starts
 
     def submit(self, attempt: Attempt) -> None:
@@ -47,9 +82,9 @@ class ThreadExecutor:
             thread.start()
         self._submitted.put(attempt)
 
-    def wait(self, timeout_seconds: float) -> None:
-        """Return when a handler has ended, or after the timeout."""
-        wait_for_batch(self._ended, self._running, timeout_seconds)
+    def wait(self, timeout_seconds: float, announcer: int | None = None) -> None:
+        """Return when a handler has ended or `announcer` is readable, or after the timeout."""
+        self._ended.wait_for_batch(self._running, timeout_seconds, announcer)
 
     def detach(self, attempt: Attempt) -> bool:
         """Take the handler's thread out of the pool. It ends if the handler ever returns."""
@@ -61,6 +96,7 @@ class ThreadExecutor:
     def stop(self) -> None:
         """Let the threads end after their handlers."""
         self._submitted.put(None)
+        self._ended.close()
 
     def is_busy(self) -> bool:
         """Return whether a handler may still be running."""

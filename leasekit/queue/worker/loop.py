@@ -51,6 +51,7 @@ from leasekit.records.jobs.names import quoted
 from leasekit.records.jobs.outcomes import VerdictKind
 from leasekit.records.jobs.store import JobStore, QueueState, QueueStep
 from leasekit.records.jobs.transitions import JobRecord
+from leasekit.util.threads import wait_until_readable
 from leasekit.util.timer import SharedTimer
 from leases import LARGEST, suppress_errors
 
@@ -71,9 +72,17 @@ class Executor(Protocol):
     def submit(self, attempt: Attempt) -> None:
         """Start the handler of an attempt, and arrange to call `Attempt.time_out` at its limit."""
 
-    def wait(self, timeout_seconds: float) -> None:
-        """Return when a handler has ended, or after the timeout."""
+    def start_batch(self) -> None:
+        """Called after the last `submit` for the jobs of one transaction."""
         return
+
+    def wait(self, timeout_seconds: float, announcer: int | None = None) -> None:
+        """Return when a handler has ended or `announcer` is readable, or after the timeout."""
+        return
+
+    def wait_while_idle(self, timeout_seconds: float, announcer: int) -> None:
+        """Like `wait`, while no handler is in a slot."""
+        wait_until_readable([announcer], timeout_seconds)
 
     def detach(self, attempt: Attempt) -> bool:
         """Stop waiting for a stuck handler. Return False if no other could run in its place."""
@@ -192,13 +201,28 @@ class Worker:
             has_more = self._start_jobs(executor)
             if self.faults.has_fault:
                 self.faults.check(is_idle=not (self._running or self._has_unrecorded()))
-            if self._running:
-                is_full = len(self._running) == self.settings.concurrency
-                executor.wait(0 if has_more and not is_full else self._poll_seconds)
-            elif not has_more:
-                if self.is_draining() or not (self.settings.forever or self._has_open_job()):
-                    return
-                self.sleep(self._poll_seconds)
+            if len(self._running) == self.settings.concurrency:
+                executor.wait(self._poll_seconds)
+            elif has_more:
+                if self._running:
+                    executor.wait(0)
+            elif self.settings.forever and self._count_free_slots():
+                wait = partial(self._wait, executor)
+                self._poller.wait_for_job(self._open_store().session, self._queues, wait)
+            elif self._running or (
+                not self.is_draining() and (self.settings.forever or self._has_open_job())
+            ):
+                self._wait(executor, None)
+            else:
+                return
+
+    def _wait(self, executor: Executor, announcer: int | None) -> None:
+        if self._running:
+            executor.wait(self._poll_seconds, announcer)
+        elif announcer is None:
+            self.sleep(self._poll_seconds)
+        else:
+            executor.wait_while_idle(self._poll_seconds, announcer)
 
     def _finish_ended(self) -> None:
         for attempt in self._running.copy():
@@ -274,7 +298,7 @@ class Worker:
         attempts = [self._new_attempt(store, claim) for claim in step.claims]
         self.scheduler.add(*[each.client for each in attempts])  # first, because setup can be slow
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
-        self._poller.note_activity()
+        self._poller.note_step(has_found_nothing=not (attempts or step.decisions or step.has_more))
         self._report(step.decisions)
         for claim in step.claims:
             self._loss_watch.note_claim(claim.job)
@@ -290,6 +314,7 @@ class Worker:
                 executor.submit(attempt)
             elif error := self._finish(attempt, attempt.exit):
                 raise error
+        executor.start_batch()
         return step.has_more or self._has_unrecorded()
 
     def _has_unrecorded(self) -> bool:

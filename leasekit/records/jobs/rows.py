@@ -69,7 +69,7 @@ def parse_job(row: Row) -> tuple[JobRecord, Row]:
 
 
 @lru_cache(maxsize=1)  # most jobs have none
-def _parse_reason(text: str | None, kind: str | None, lock_waits: int) -> Reason:
+def _parse_reason(text: str | None, kind: ReasonKind | None, lock_waits: int) -> Reason:
     return Reason(text, _REASON_KINDS[kind], lock_waits)
 
 

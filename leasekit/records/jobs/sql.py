@@ -220,6 +220,15 @@ ADD_NUMBERED: Final = f"""
 INSERT INTO {{schema}}leases_queue (number, {_NEW_COLUMNS}) OVERRIDING SYSTEM VALUE
 SELECT CAST({{each_number}} AS bigint), {_NEW_ROWS.replace("{now}", "CAST({added_at} AS bigint)")}
 """
+# Whether one of the latest jobs is still waiting, so that the queue's workers need no announcement.
+# The index of open jobs could make the search pass any number of dead rows.
+HAS_BACKLOG: Final = """EXISTS (
+    SELECT 1 FROM (
+        SELECT queue, state, due, attempt_state FROM leases_queue ORDER BY number DESC LIMIT 16
+    ) AS latest
+    WHERE latest.queue = {queue} AND latest.state = 'open' AND latest.due = 0
+    AND latest.attempt_state = 'ended'
+)"""
 # The queue is NULL for a name that is not a job, and for all names in another version.
 LIST_DIFFERING_JOBS: Final = f"""
 SELECT min(new.name), queue, payload, new_payload

@@ -281,7 +281,10 @@ class JobStore:
         `payloads` has one for each name, unless they share that of `options`.
         """
         check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
-        change = BulkChange(names, [sql.ADD], options._asdict(), check, sql.ADD_NUMBERED, payloads)
+        announcement = None if options.delay_ms else (options.queue, sql.HAS_BACKLOG)
+        change = BulkChange(
+            names, [sql.ADD], options._asdict(), check, sql.ADD_NUMBERED, payloads, (), announcement
+        )
         try:
             (count,) = self.session.execute_for_names(change)
         except TransactionConflict:
@@ -332,10 +335,9 @@ class JobStore:
     def poll(self, request: ClaimRequest, *, checks_drained: bool = False) -> QueueState:
         """Look at all the queues with one statement, which takes no write lock."""
         names = {f"queue{turn}": queue for turn, (queue, _) in enumerate(request.queues)}
-        queues = ", ".join(f"({{{name}}})" for name in names)
 
         def select(*columns: str, **parameters: int) -> Row:
-            template = sql.POLL.format(columns=", ".join(columns), queues=queues)
+            template = _poll_template(columns, len(names))
             (row,) = self.session.poll(
                 (template, {**names, **parameters, "grace_ms": request.grace_ms})
             )
@@ -381,6 +383,12 @@ class JobStore:
 def _with_count(template: str, count: int) -> str:
     """With the limit as a parameter, a server could not reuse its plan."""
     return template.replace("{count}", str(count))
+
+
+@cache
+def _poll_template(columns: tuple[str, ...], queue_count: int) -> str:
+    queues = ", ".join(f"({{queue{turn}}})" for turn in range(queue_count))
+    return sql.POLL.format(columns=", ".join(columns), queues=queues)
 
 
 _limits: Final = lru_cache(Admission._asdict)

@@ -10,6 +10,7 @@ from unittest import mock
 
 import leasekit
 from leasekit.backends.sqlite import idle_checkpoint
+from leasekit.records.jobs.store import JobStore
 from leases import Fenced, FencedSink, LeaseLost, LeaseTable, take_over
 from tests.faults.stress.config import (
     COMMIT_PREFIX,
@@ -385,13 +386,13 @@ class IdleWorkload(Workload):
     """Poll an empty queue, and checkpoint far more often than a real worker does."""
 
     def step(self):
-        def sleep(seconds, real_sleep=time.sleep):
+        def poll(store, *arguments, poll=JobStore.poll, **options):
             if self.should_stop():
                 raise SystemExit
-            real_sleep(seconds)
+            return poll(store, *arguments, **options)
 
         with mock.patch.multiple(idle_checkpoint, MAX_FRAMES=100, CHECK_SECONDS=0):
-            with mock.patch("leasekit.queue.worker.loop.time", sleep=sleep), suppress(SystemExit):
+            with mock.patch.object(JobStore, "poll", poll), suppress(SystemExit):
                 leasekit.work(lambda held: None, forever=True, db=self.config.database)
 
 

@@ -30,7 +30,7 @@ CLAIM = partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_0
 def in_full_batches(test):
     """Make a worker wait until all its running handlers have returned."""
 
-    def wait(executor, timeout_seconds):
+    def wait(executor, timeout_seconds, announcer=None):
         test.wait_until(lambda: not executor._running)
 
     return mock.patch("leasekit.queue.worker.executors.ThreadExecutor.wait", wait)
@@ -132,7 +132,7 @@ class ThreadTest(QueueTestCase):
         def handler(held):
             barrier.wait(TIMEOUT_SECONDS)
 
-        def wait(executor, timeout_seconds):
+        def wait(executor, timeout_seconds, announcer=None):
             if len(executor._threads) == slots:
                 self.wait_until(lambda: not executor._running)
 
