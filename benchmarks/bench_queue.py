@@ -1,13 +1,14 @@
 # /// script
 # requires-python = ">=3.15"
 # dependencies = [
-#     "dbos>=3.9", "httpx", "huey", "litequeue>=0.14", "pgqueuer[asyncpg]>=2.5",
-#     "procrastinate>=3.10", "psycopg[binary]>=3.3.6",
+#     "dbos>=3.9", "filelock>=3.29", "httpx", "huey", "litequeue>=0.14",
+#     "pgqueuer[asyncpg]>=2.5", "procrastinate>=3.10", "psycopg[binary]>=3.3.6",
 # ]
 # ///
 """Measure the job queue, and compare it with other queues.
 
-    python3 benchmarks/bench_queue.py [PART ...] [--quick] [--jobs N] [--folder FOLDER]
+    python3 benchmarks/bench_queue.py [PART ...] [--quick] [--first-case] [--jobs N]
+                                      [--folder FOLDER] [--baseline FOLDER]
 
 parts (default: all):
   service        `add`, `work` and `result` for each job, relative to huey and procrastinate
@@ -18,7 +19,9 @@ parts (default: all):
   pgqueuer       asyncio's `add`, throughput and latency relative to pgqueuer
   steps          an effect relative to a step of DBOS, and a fenced transaction to an unfenced one
   idle           the load that idle workers put on PostgreSQL, beside that of pgqueuer
-  latency        time from `add` without a handle to the handler, and CPU usage of an idle worker
+  latency        time from `add` to the handler, beside huey, and CPU usage of an idle worker
+  calls          `hold`, `add`, `result` and an effect, relative to filelock, huey and --baseline
+  producers      the rate of 8 processes that add single jobs, relative to --baseline
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
   effects        time for a job with many effects, relative to one with a tenth as many
@@ -32,8 +35,16 @@ run jobs that sleep for 5 and 50 ms. Every queue syncs its commits to disk. The 
 alternating rounds, and each result is the median of the rounds, followed by their range.
 Measurements whose requirements are missing are reported and skipped.
 
+--first-case shortens these parts:
+  service, latency, calls  to SQLite
+  huey                     to one process
+  threads, procrastinate   to empty jobs
+  pgqueuer, steps, idle    to a direct connection
+  producers                to PostgreSQL
+
 Timings do not affect the exit status. It is 1 if a worker fails, if a job does not run exactly
-once or is not stored as done, or if the history does not have the expected events.
+once or is not stored as done, if a call returns the wrong result, or if the history does not have
+the expected events.
 """
 
 import argparse
@@ -46,11 +57,13 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.queue_calls import compare_calls, compare_producers
 from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
 from benchmarks.queue_pgqueuer import compare_idle_load, compare_pgqueuer
 from benchmarks.queue_replies import measure_replies
 from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
+from benchmarks.queue_runs import cached_bytecode
 from benchmarks.queue_scaling import (
     measure_backlog,
     measure_effects,
@@ -71,6 +84,8 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "steps": compare_steps,
     "idle": compare_idle_load,
     "latency": measure_latency,
+    "calls": compare_calls,
+    "producers": compare_producers,
     "folder": measure_folder,
     "backlog": measure_backlog,
     "effects": measure_effects,
@@ -94,6 +109,11 @@ FULL: Final = QueueSettings(
     peer_rounds=11,
     steps=100,
     idle_load_seconds=30.0,  # pgqueuer's polling interval
+    call_rounds=41,
+    call_round_seconds=0.02,
+    producers=8,
+    producer_rounds=13,
+    producer_round_seconds=0.15,
 )
 QUICK: Final = QueueSettings(
     rounds=1,
@@ -110,6 +130,11 @@ QUICK: Final = QueueSettings(
     peer_rounds=1,
     steps=5,
     idle_load_seconds=4.0,
+    call_rounds=1,
+    call_round_seconds=0.002,
+    producers=2,
+    producer_rounds=1,
+    producer_round_seconds=0.01,
 )
 
 
@@ -117,15 +142,17 @@ def main() -> None:
     """Run the selected parts, and print the results."""
     options = parse_arguments()
     settings = QUICK if options.quick else FULL
+    settings = settings._replace(baseline=options.baseline, is_first_case_only=options.first_case)
     if options.jobs:
         settings = settings._replace(throughput_jobs=options.jobs, scaling_jobs=options.jobs)
     if options.folder:
         tempfile.tempdir = os.path.abspath(options.folder)  # also moves the PostgreSQL server
     if options.quick:
         print("quick run: the sizes are too small for meaningful results")
-    for name in options.parts or PARTS:
-        with skip_if_unavailable(name):
-            PARTS[name](settings)
+    with cached_bytecode():
+        for name in options.parts or PARTS:
+            with skip_if_unavailable(name):
+                PARTS[name](settings)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -138,6 +165,9 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--quick", action="store_true", help="use small sizes, to test the script")
     parser.add_argument(
+        "--first-case", action="store_true", help="run only the first case of the parts above"
+    )
+    parser.add_argument(
         "--jobs",
         type=int,
         metavar="N",
@@ -145,11 +175,19 @@ def parse_arguments() -> argparse.Namespace:
         f"{FULL.scaling_jobs} for folder and backlog; the slower cases of history run a fraction)",
     )
     parser.add_argument("--folder", help="data directory (default: the temporary directory)")
+    parser.add_argument(
+        "--baseline",
+        type=lambda folder: Path(folder).resolve(),
+        metavar="FOLDER",
+        help="another checkout of this project, with which calls and producers are compared",
+    )
     options = parser.parse_intermixed_args()
     if options.jobs is not None and options.jobs < 1:
         parser.error("--jobs must be at least 1")
     if options.folder and not os.path.isdir(options.folder):
         parser.error(f"--folder is not a directory: {options.folder!r}")
+    if options.baseline and not (options.baseline / "leasekit" / "__init__.py").is_file():
+        parser.error(f"--baseline is not a checkout of this project: {str(options.baseline)!r}")
     return options
 
 

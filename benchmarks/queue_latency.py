@@ -1,68 +1,77 @@
 """Measure how soon an idle worker starts a new job, and how much CPU time it uses while idle.
 
-Each backend has one worker, whose handler prints its job's name. The latency lasts from the call of
-`add` until that line arrives. The producer has no handle, so this includes opening the database.
-CPU usage is a percentage of one core, and excludes the PostgreSQL server.
+Each case has its own database and worker process, whose handler prints its job's name. The latency
+lasts from the call of `add` until that line arrives. Without a handle, this includes opening the
+database. huey's worker is its consumer, with the default polling.
+
+A worker may poll less often the longer it is idle. Each round therefore gives one worker a series
+of jobs, of which the first is not timed. CPU usage is a percentage of one core, and excludes the
+PostgreSQL server.
 """
 
 import ctypes
+import importlib
+import itertools
+import math
 import queue
 import random
+import statistics
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
-from typing import Final
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    closing,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from benchmarks.queue_databases import BACKENDS
-from benchmarks.queue_programs import FOREVER_WORKER
+from benchmarks.queue_programs import FOREVER_WORKER, HUEY_CONSUMER, LONG_JOB
 from benchmarks.queue_rounds import (
     MissingRequirement,
     QueueSettings,
     alternate,
     print_result,
+    require_package,
     skip_if_unavailable,
 )
-from benchmarks.queue_runs import python_process
-from leasekit import add, status
+from benchmarks.queue_runs import PROJECT, job_names, python_process
+from leasekit import add, connect, status
 
 # Random pauses keep the jobs out of phase with a worker's polling.
 PAUSE_RANGE_SECONDS: Final = (0.05, 0.3)
 JOB_TIMEOUT_SECONDS: Final = 30
 STATUS_POLL_SECONDS: Final = 0.01
+BUSY_WORKER_SLOTS: Final = 4
+HUEY: Final = "SQLite, huey"
 
 
 class IdleWorker:
     """A worker process that waits for jobs and prints the name of each."""
 
-    def __init__(self, process: subprocess.Popen[str], db: str) -> None:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
-        self._db = db
-        self._job_count = 0
         self._lines: queue.Queue[tuple[str, float]] = queue.Queue()
         # A handler can start before `add` returns, so another thread notes the time.
         threading.Thread(target=self._read_lines, daemon=True).start()
 
-    def measure_latency_ms(self) -> float:
-        """Add a job after a random pause, wait until it is done, and return its latency."""
-        time.sleep(random.uniform(*PAUSE_RANGE_SECONDS))
-        self._job_count += 1
-        name = f"job-{self._job_count}"
-        added_at = time.monotonic()
-        add(name, db=self._db)
+    def next_start(self) -> tuple[str, float]:
+        """Wait for the next job to start, and return its name and the time."""
         try:
-            started_name, started_at = self._lines.get(timeout=JOB_TIMEOUT_SECONDS)
+            name, started_at = self._lines.get(timeout=JOB_TIMEOUT_SECONDS)
         except queue.Empty:
-            raise SystemExit(f"{name} did not start within {JOB_TIMEOUT_SECONDS} s") from None
-        if started_name != name:
-            raise SystemExit(f"expected {name} to start, got {started_name or 'end of output'}")
-        while not status(name, db=self._db).counts["done"]:
-            if time.monotonic() > started_at + JOB_TIMEOUT_SECONDS:
-                raise SystemExit(f"{name} was not stored as done within {JOB_TIMEOUT_SECONDS} s")
-            time.sleep(STATUS_POLL_SECONDS)
-        return (started_at - added_at) * 1000
+            raise SystemExit(f"no job started within {JOB_TIMEOUT_SECONDS} s") from None
+        if not name:
+            raise SystemExit("a worker exited")
+        return name, started_at
 
     def cpu_seconds(self) -> float:
         """Return the CPU time that the worker's threads have used so far."""
@@ -86,19 +95,72 @@ def process_cpu_seconds(pid: int) -> float:
     return time.clock_gettime(clock_id.value)
 
 
+@contextmanager
+def leasekit_worker(db: str, slots: int, project: Path = PROJECT) -> Iterator[IdleWorker]:
+    """Run a worker from the checkout `project`."""
+    with python_process("-c", FOREVER_WORKER, db, str(slots), project=project) as process:
+        yield IdleWorker(process)
+
+
+class Case(NamedTuple):
+    """A worker, and the functions of its producer. Each takes the name of a job."""
+
+    worker: IdleWorker
+    add: Callable[[str], object]
+    is_done: Callable[[str], bool]
+
+    def measure_latencies_ms(self, count: int) -> list[float]:
+        """Return the latencies of `count` jobs, each after a random pause."""
+        first, *names = job_names(count + 1)
+        self._run_job(first)
+        latencies = []
+        for name in names:
+            time.sleep(random.uniform(*PAUSE_RANGE_SECONDS))
+            latencies.append(self._run_job(name) * 1000)
+        return latencies
+
+    def start_job(self, name: str) -> float:
+        """Add a job, and return the seconds until it starts."""
+        added_at = time.monotonic()
+        self.add(name)
+        started_name, started_at = self.worker.next_start()
+        if started_name != name:
+            raise SystemExit(f"expected {name} to start, got {started_name}")
+        return started_at - added_at
+
+    def _run_job(self, name: str) -> float:
+        latency = self.start_job(name)
+        deadline = time.monotonic() + JOB_TIMEOUT_SECONDS
+        while not self.is_done(name):
+            if time.monotonic() > deadline:
+                raise SystemExit(f"{name} was not stored as done within {JOB_TIMEOUT_SECONDS} s")
+            time.sleep(STATUS_POLL_SECONDS)
+        return latency
+
+
 def measure_latency(settings: QueueSettings) -> None:
-    """Print the latency and the idle CPU usage of a worker on each backend."""
-    with _idle_workers() as workers:
-        candidates = {label: worker.measure_latency_ms for label, worker in workers.items()}
-        alternate(candidates, rounds=1)  # the first job includes the worker's startup
-        print("latency: time from add() without a handle to the start of the handler")
-        for label, latencies in alternate(candidates, settings.latency_samples).items():
-            print_result(label, latencies, "ms", digits=1)
+    """Print the latency and the idle CPU usage of each worker."""
+    with _open_cases(settings) as cases:
+        print("latency: time from add() to the start of the handler")
+        count = math.ceil(settings.latency_samples / settings.rounds)
+        series = {label: partial(case.measure_latencies_ms, count) for label, case in cases.items()}
+        latencies = {
+            label: list(itertools.chain.from_iterable(rounds))
+            for label, rounds in alternate(series, settings.rounds).items()
+        }
+        for label, values in latencies.items():
+            print_result(label, values, "ms", digits=1)
+            if HUEY in latencies and label != HUEY and label.startswith("SQLite"):
+                ratio = statistics.median(latencies[HUEY]) / statistics.median(values)
+                print_result("  huey's median / this median", [ratio])
 
         with skip_if_unavailable("idle CPU usage"):
             if sys.platform != "linux":
                 raise MissingRequirement("requires Linux")
             print("latency: CPU usage of an idle worker")
+            for case in cases.values():
+                case.measure_latencies_ms(0)  # so that all have been idle for equally long
+            workers = {label: case.worker for label, case in cases.items()}
             rounds = [
                 _idle_cpu_percent(workers, settings.idle_round_seconds)
                 for _ in range(settings.rounds)
@@ -108,17 +170,49 @@ def measure_latency(settings: QueueSettings) -> None:
 
 
 @contextmanager
-def _idle_workers() -> Iterator[dict[str, IdleWorker]]:
-    """Run a worker on each available backend."""
+def _open_cases(settings: QueueSettings) -> Iterator[dict[str, Case]]:
+    """Run the workers of each available backend."""
     with ExitStack() as stack:
-        workers: dict[str, IdleWorker] = {}
-        for backend, open_databases in BACKENDS.items():
+        cases: dict[str, Case] = {}
+        for backend in settings.select(list(BACKENDS)):
             with skip_if_unavailable(f"latency on {backend}"):
-                new_database = stack.enter_context(open_databases())
-                db = new_database().address
-                process = stack.enter_context(python_process("-c", FOREVER_WORKER, db))
-                workers[backend] = IdleWorker(process, db)
-        yield workers
+                new_database = stack.enter_context(BACKENDS[backend]())
+                openers: dict[str, Callable[[str], AbstractContextManager[Case]]] = {
+                    "no handle": partial(_leasekit_case, has_handle=False),
+                    "handle": _leasekit_case,
+                    f"handle, 1 of {BUSY_WORKER_SLOTS} slots busy": _busy_case,
+                }
+                for label, open_case in openers.items():
+                    case = stack.enter_context(open_case(new_database().address))
+                    cases[f"{backend}, {label}"] = case
+                if backend == "SQLite":
+                    require_package("huey")
+                    cases[HUEY] = stack.enter_context(_huey_case(new_database().address))
+        yield cases
+
+
+@contextmanager
+def _leasekit_case(address: str, slots: int = 1, *, has_handle: bool = True) -> Iterator[Case]:
+    with (
+        leasekit_worker(address, slots) as worker,
+        connect(address) if has_handle else nullcontext(address) as db,
+    ):
+        yield Case(worker, partial(add, db=db), lambda name: status(name, db=db).counts["done"] > 0)
+
+
+@contextmanager
+def _busy_case(address: str) -> Iterator[Case]:
+    with _leasekit_case(address, BUSY_WORKER_SLOTS) as case:
+        case.start_job(LONG_JOB)
+        yield case
+
+
+@contextmanager
+def _huey_case(path: str) -> Iterator[Case]:
+    huey = importlib.import_module("huey").SqliteHuey(filename=path, fsync=True)
+    enqueue = partial(huey.task()(print), flush=True)
+    with closing(huey.storage), python_process("-c", HUEY_CONSUMER, path) as process:
+        yield Case(IdleWorker(process), enqueue, lambda name: not huey.pending_count())
 
 
 def _idle_cpu_percent(workers: Mapping[str, IdleWorker], seconds: float) -> dict[str, float]:

@@ -4,11 +4,12 @@ import importlib.util
 import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import NamedTuple
 
 
 class QueueSettings(NamedTuple):
-    """The size of a benchmark run."""
+    """The size and the scope of a benchmark run."""
 
     rounds: int
     limit_rounds: int  # many, because the difference is small
@@ -24,6 +25,17 @@ class QueueSettings(NamedTuple):
     peer_rounds: int  # against pgqueuer and DBOS
     steps: int  # effects, transactions or single adds in each of those rounds
     idle_load_seconds: float
+    call_rounds: int
+    call_round_seconds: float
+    producers: int
+    producer_rounds: int
+    producer_round_seconds: float
+    baseline: Path | None = None  # another checkout of this project
+    is_first_case_only: bool = False
+
+    def select[Case](self, cases: Sequence[Case]) -> Sequence[Case]:
+        """Return those of a part's cases that this run measures."""
+        return cases[:1] if self.is_first_case_only else cases
 
 
 class MissingRequirement(Exception):
@@ -45,11 +57,11 @@ def skip_if_unavailable(description: str) -> Iterator[None]:
         print(f"skipped {description}: {error}", flush=True)
 
 
-def alternate[Result](
-    candidates: Mapping[str, Callable[[], Result]], rounds: int
-) -> dict[str, list[Result]]:
+def alternate[Name, Result](
+    candidates: Mapping[Name, Callable[[], Result]], rounds: int
+) -> dict[Name, list[Result]]:
     """Run each candidate once per round, so that background load affects all of them equally."""
-    results: dict[str, list[Result]] = {name: [] for name in candidates}
+    results: dict[Name, list[Result]] = {name: [] for name in candidates}
     order = list(candidates)
     for _ in range(rounds):
         for name in order:

@@ -4,11 +4,13 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+from unittest.mock import patch
 
 from benchmarks.queue_databases import Database
 from benchmarks.queue_programs import (
@@ -103,12 +105,28 @@ def run_jobs(
 
 
 @contextmanager
-def python_process(*arguments: str) -> Iterator[subprocess.Popen[str]]:
+def cached_bytecode() -> Iterator[None]:
+    """Let the child processes share a temporary cache, if Python is set to write no bytecode.
+
+    Otherwise each would compile its modules again, which takes longer than most runs.
+    """
+    if not os.environ.get("PYTHONDONTWRITEBYTECODE"):
+        yield
+        return
+    with (
+        tempfile.TemporaryDirectory(prefix="leases-bench-") as cache,
+        patch.dict(os.environ, PYTHONDONTWRITEBYTECODE="", PYTHONPYCACHEPREFIX=cache),
+    ):
+        yield
+
+
+@contextmanager
+def python_process(*arguments: str, project: Path = PROJECT) -> Iterator[subprocess.Popen[str]]:
     """Run Python with pipes for standard input and output. Kill it if it outlives the block."""
     with subprocess.Popen(
         [sys.executable, *arguments],
-        cwd=PROJECT,
-        env={**os.environ, "PYTHONPATH": str(PROJECT)},
+        cwd=project,
+        env={**os.environ, "PYTHONPATH": str(project)},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -122,7 +140,7 @@ def python_process(*arguments: str) -> Iterator[subprocess.Popen[str]]:
 def _call(program: str, function: str, request: str) -> str:
     """Call one of a program's functions in a new process, and return its output."""
     with python_process("-c", PROLOGUE + program + EPILOGUE, function) as process:
-        _send_line(process, request)
+        send_line(process, request)
         return read_output(process)
 
 
@@ -134,17 +152,18 @@ def _drain(program: str, request: str, processes: int) -> tuple[float, list[dict
             for _ in range(processes)
         ]
         for worker in workers:
-            _send_line(worker, request)
+            send_line(worker, request)
         for worker in workers:
             if not (worker.stdout and worker.stdout.readline()):
                 raise SystemExit("a worker exited before it was ready")
         started = time.monotonic()
         for worker in workers:
-            _send_line(worker, "start")
+            send_line(worker, "start")
         return started, [json.loads(read_output(worker)) for worker in workers]
 
 
-def _send_line(process: subprocess.Popen[str], line: str) -> None:
+def send_line(process: subprocess.Popen[str], line: str) -> None:
+    """Write a line to a process's standard input."""
     print(line, file=process.stdin, flush=True)
 
 

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 import leasekit
-from benchmarks.queue_databases import DatabaseFactory, postgres_databases, sqlite_databases
+from benchmarks.queue_databases import BACKENDS, DatabaseFactory
 from benchmarks.queue_rounds import (
     QueueSettings,
     alternate,
@@ -49,10 +49,10 @@ Service = Callable[[str, int], Times]  # takes a new database and a number of jo
 
 def compare_services(settings: QueueSettings) -> None:
     """Measure a job's whole path on both databases."""
-    with skip_if_unavailable("service on SQLite"), sqlite_databases() as new_database:
-        _compare("huey", _run_huey, new_database, settings)
-    with skip_if_unavailable("service on PostgreSQL"), postgres_databases() as new_database:
-        _compare("procrastinate", _run_procrastinate, new_database, settings)
+    cases = ("SQLite", "huey", _run_huey), ("PostgreSQL", "procrastinate", _run_procrastinate)
+    for backend, peer, run_peer in settings.select(cases):
+        with skip_if_unavailable(f"service on {backend}"), BACKENDS[backend]() as new_database:
+            _compare(peer, run_peer, new_database, settings)
 
 
 def _compare(
@@ -78,7 +78,7 @@ def _compare(
 
 def measure_limit(settings: QueueSettings) -> None:
     """Measure the same path with and without a `limit` that no job reaches."""
-    for name, databases in ("SQLite", sqlite_databases), ("PostgreSQL", postgres_databases):
+    for name, databases in BACKENDS.items():
         with skip_if_unavailable(f"limit on {name}"), databases() as new_database:
             print(f"limit: {settings.scaling_jobs} jobs on {name}")
             _compare_limits(new_database, settings)

@@ -21,7 +21,7 @@ from leasekit import Held, hold, sql
 
 def compare_steps(settings: QueueSettings) -> None:
     """Print the cost of an effect and of `fence` on each route to PostgreSQL."""
-    for name in DIRECT, POOLED, DELAYED:
+    for name in settings.select((DIRECT, POOLED, DELAYED)):
         with skip_if_unavailable(f"steps, {name}"), open_route(name) as route:
             print(f"steps, {name}")
             with skip_if_unavailable("DBOS"):
