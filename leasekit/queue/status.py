@@ -11,13 +11,13 @@ from leasekit.backends.base import Backend, Query, Row
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
-from leasekit.queue.details import Details, DetailsReader
 from leasekit.records import migrations
-from leasekit.records.events.reader import has_history
 from leasekit.records.jobs import report_sql, sql
 from leasekit.records.jobs.names import check_queue_name
 from leasekit.records.jobs.outcomes import ReasonKind
 from leasekit.records.jobs.queues import check_single_queue
+lazy from leasekit.queue.details import Details, DetailsReader
+lazy from leasekit.records.events.reader import has_history
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 
@@ -192,6 +192,13 @@ class Report:
             listed = map(_StatusRow._make, rows)
             self.add_totals((row.queue, row.state, 1, row.due_since) for row in listed)
 
+    def add_notable(self, rows: Iterable[Row]) -> None:
+        """List the rows of a status query, all of which a summary has counted as waiting."""
+        self._lists.append(rows)
+        for row in map(_StatusRow._make, rows):
+            self.totals[row.queue, "waiting"] -= 1
+            self.totals[row.queue, row.state] += 1
+
     def counts(self) -> dict[str, int]:
         """Return `Status.counts`."""
         counts = dict.fromkeys(STATES, 0)
@@ -299,13 +306,19 @@ def read_report(
     *,
     done: bool,
     list_jobs: bool = True,
+    min_waiting: int | None = None,
 ) -> Report:
-    """Read one snapshot. `status` describes the arguments. The totals need no `list_jobs`."""
+    """Read one snapshot. `status` describes the arguments. The totals need no `list_jobs`.
+
+    With `min_waiting`, the report can omit the waiting jobs after that many, unless they have a
+    reason or an open intent. It still counts them, but its `due_seconds` is meaningless.
+    """
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
     check_single_queue(backend, queue)
-    selection = _Selection(tuple(dict.fromkeys(names)), queue, done or bool(names), list_jobs)
+    list_done = done or bool(names)
+    selection = _Selection(tuple(dict.fromkeys(names)), queue, list_done, list_jobs, min_waiting)
     with backend.keep_connected():
         return retry_briefly(partial(_read_snapshot, backend, selection))
 
@@ -315,6 +328,7 @@ class _Selection(NamedTuple):
     queue: str | None
     list_done: bool
     list_jobs: bool
+    min_waiting: int | None
 
     def queries(self, one: str, every: str) -> list[Query]:
         """Return the query `one` for each name, or else the query `every`."""
@@ -324,7 +338,8 @@ class _Selection(NamedTuple):
 
 
 def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
-    names, queue, list_done, list_jobs = selection
+    names, queue, list_done, list_jobs, min_waiting = selection
+    is_brief = min_waiting is not None and list_jobs and not list_done
     has_queue = migrations.has_queue(backend)
     summaries: list[Query] = []
     jobs: list[Query] = []
@@ -332,11 +347,11 @@ def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
     intents: list[Query] = []
     missing: list[Query] = []
     if has_queue and not names:
-        summaries = [
-            (each, {"queue": queue})
-            for each in (report_sql.SUMMARIZE_JOBS_NOT_DONE, report_sql.COUNT_DONE)
-        ]
-    if has_queue and (names or list_jobs):
+        not_done = report_sql.COUNT_AS_WAITING if is_brief else report_sql.SUMMARIZE_JOBS_NOT_DONE
+        summaries = [(each, {"queue": queue}) for each in (not_done, report_sql.COUNT_DONE)]
+    if has_queue and is_brief:
+        jobs = [(report_sql.STATUS_OF_NOTABLE_JOBS, {"queue": queue, "count": min_waiting})]
+    elif has_queue and (names or list_jobs):
         all_jobs = (
             report_sql.STATUS_OF_ALL_JOBS if list_done else report_sql.STATUS_OF_JOBS_NOT_DONE
         )
@@ -366,7 +381,10 @@ def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
     for rows in islice(remaining, len(summaries)):
         report.add_totals(rows)
     for rows in islice(remaining, len(jobs)):
-        report.add_list(rows, is_counted=bool(summaries))
+        if is_brief:
+            report.add_notable(rows)
+        else:
+            report.add_list(rows, is_counted=bool(summaries))
     for rows in remaining:
         report.add_list(rows, is_counted=False)
     if names and list_jobs:

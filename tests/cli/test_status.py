@@ -11,10 +11,11 @@ from contextlib import closing
 from pathlib import Path
 from unittest import mock
 
-from leasekit import Held, add, cancel, hold, status, work
+from leasekit import GiveUp, Held, Retry, add, cancel, hold, status, work
 from leasekit.backends.sqlite import backend as sqlite
 from leasekit.cli.display.columns import width_of
-from leasekit.queue.status import STATES
+from leasekit.cli.display.overview import MAX_ROWS, format_overview
+from leasekit.queue.status import STATES, read_report
 from tests.support.commands import CommandTest
 from tests.support.holds import write_output
 from tests.support.queues import QueueTestCase
@@ -69,6 +70,48 @@ class StateTest(QueueTestCase):
         with hold("a", once=True):
             self.assertEqual(status().counts["running"], 1)
         self.assertEqual(status(), (dict.fromkeys(STATES, 0) | {"done": 1}, []))
+
+    @slow
+    def test_overview_is_the_same_without_most_waiting_jobs(self) -> None:
+        def handler(held: Held) -> None:
+            if held.name == "bad":
+                raise GiveUp("no such report")
+            if held.name == "postponed":
+                raise Retry(after=7200)
+            if held.name == "flaky":
+                raise ZeroDivisionError
+
+        add("done", "bad", "postponed", "flaky")
+        with (
+            mock.patch("leasekit.queue.worker.loop.time.sleep", side_effect=InterruptedError),
+            mock.patch("leasekit.records.jobs.transitions.FIRST_BACKOFF_MS", 600_000),
+        ):
+            self.assertRaises(InterruptedError, work, handler)
+        add("delayed", delay=7200)
+        add(*(f"plain/{number}" for number in range(40)))
+        add(*(f"mail/{number}" for number in range(20)), queue="mail")
+        add("urgent", priority=1)
+        cancel("plain/2")
+        cancel("mail/19")
+        with hold("plain/0", once=True):
+            pass
+        with self.assertRaises(TimeoutError), hold("plain/38", once=True) as held:
+            held.effect("send", mock.Mock(side_effect=TimeoutError))
+
+        with hold("plain/39", ttl=7200), hold("not a job", ttl=7200):
+            for queue in None, "default", "mail", "empty":
+                with self.subTest(queue=queue):
+                    full = read_report((), queue, None, done=False)
+                    brief = read_report((), queue, None, done=False, min_waiting=MAX_ROWS)
+                    self.assertEqual(brief.counts(), full.counts())
+                    self.assertEqual(bool(brief.totals), bool(full.totals))
+                    self.assertEqual(
+                        [*format_overview(brief, queue, None, abbreviate=True)],
+                        [*format_overview(full, queue, None, abbreviate=True)],
+                    )
+            report = read_report((), None, None, done=False, min_waiting=2)
+        waiting = [job.name for job in report.jobs("waiting")]
+        self.assertEqual(waiting, ["urgent", "plain/1", "plain/38", "flaky"])
 
     def test_lease_outside_the_queue_is_listed_as_held(self) -> None:
         for queued in (), ("b",):

@@ -1,30 +1,30 @@
 """`leases status`: show the jobs in the queue and the leases that are held."""
 
-import json
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Final
+lazy import json
 
 from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 from leasekit.backends.spool import PAGE_ROWS
 from leasekit.backends.sqlite.lock_holder import describe_lock_holder
 from leasekit.backends.urls import locate
-from leasekit.cli.commands.log import to_json_object
-from leasekit.cli.display.health import describe_problem, format_metrics, list_problems
-from leasekit.cli.display.job_details import format_job
 from leasekit.cli.display.messages import configure_output, flush_output, print_message
-from leasekit.cli.display.overview import format_overview
+from leasekit.cli.display.overview import MAX_ROWS, format_overview
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.options import NameOptions, create_parser, parse_duration
 from leasekit.errors import ServerError
-from leasekit.queue.details import Details
 from leasekit.queue.status import Job, Report, find_requeued, read_report
-from leasekit.records.events.reader import HistoryReader
 from leasekit.records.jobs.report_sql import MAX_REQUEUES
 from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.suspension import allow_suspension
+lazy from leasekit.cli.commands.log import to_json_object
+lazy from leasekit.cli.display.health import describe_problem, format_metrics, list_problems
+lazy from leasekit.cli.display.job_details import format_job
+lazy from leasekit.queue.details import Details
+lazy from leasekit.records.events.reader import HistoryReader
 
 # These are in the JSON only if they are true.
 STEP_FLAGS: Final = "conflict", "owed", "reply", "discardable", "skipped"
@@ -74,14 +74,23 @@ class StatusOptions(NameOptions):
     queue: str | None
 
 
-@allow_suspension()  # it takes no write lock, and may block on a pager that Ctrl-Z has stopped
 def status(argv: Sequence[str]) -> int:
     """Run `leases status` and return its exit status."""
-    options = _parse(argv)
+    with allow_suspension():  # it takes no write lock, and a stopped pager may block it
+        return _show_status(_parse(argv))
+
+
+def _show_status(options: StatusOptions) -> int:
+    abbreviate = bool(sys.stdout) and sys.stdout.isatty()
+    is_brief = abbreviate and not (options.json or options.prometheus or options.check)
     with usage_errors():
-        list_jobs = options.check or not options.prometheus
         report = read_report(
-            options.names, options.queue, options.db, done=options.done, list_jobs=list_jobs
+            options.names,
+            options.queue,
+            options.db,
+            done=options.done,
+            list_jobs=options.check or not options.prometheus,
+            min_waiting=MAX_ROWS if is_brief else None,
         )
     if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
         options.note(f"writes to the database are blocked: {lock_holder}")
@@ -95,7 +104,7 @@ def status(argv: Sequence[str]) -> int:
         configure_output(encoding="utf-8", newline="\n")  # as the format requires
         print(format_metrics(report, options.queue or DEFAULT_QUEUE), end="")
     else:
-        _print_text(report, options)
+        _print_text(report, options, abbreviate=abbreviate)
     flush_output()  # so that the problems come last
     problems = []
     if options.check:
@@ -160,9 +169,8 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
     return options
 
 
-def _print_text(report: Report, options: StatusOptions) -> None:
+def _print_text(report: Report, options: StatusOptions, *, abbreviate: bool) -> None:
     configure_output(errors="backslashreplace")
-    abbreviate = bool(sys.stdout) and sys.stdout.isatty()
     if options.names:
         for index, job in enumerate((*report.jobs(), *report.ended())):
             if index:

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 from leasekit.cli.display.shell import format_command, quote
 from leasekit.errors import CONFLICT_PREFIX, DEPARTURE_PREFIX
 from leasekit.queue.status import Job, Report, UnknownEffect
-from leasekit.records.jobs.values import REPR_SEPARATOR
-from leasekit.records.steps.stored_format import digest
+lazy from leasekit.records.jobs.values import REPR_SEPARATOR
+lazy from leasekit.records.steps.stored_format import digest
 
 MAX_CAUSES: Final = 1000  # further ones are only counted
 MAX_NAMES_LENGTH: Final = 200  # characters in one command, unless its first name is longer

@@ -49,6 +49,24 @@ _IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"
 STATUS_OF_JOB: Final = _JOB_STATUS + "AND name = {name}"
 STATUS_OF_ALL_JOBS: Final = _JOB_STATUS + _IN_ORDER
 STATUS_OF_JOBS_NOT_DONE: Final = _JOB_STATUS + _NOT_DONE + _IN_ORDER
+# A job is notable unless it only waits, has no open intent and is not among the first few.
+_ONLY_WAITS: Final = f"(reason IS NULL AND {_SHOWN_STATE} = 'waiting')"
+STATUS_OF_NOTABLE_JOBS: Final = f"""{_JOB_STATUS} AND number IN (
+    SELECT number {_FROM_JOBS} {_NOT_DONE} AND NOT {_ONLY_WAITS}
+    UNION ALL
+    SELECT number FROM (
+        SELECT number {_FROM_JOBS} AND state = 'open' AND {_ONLY_WAITS} {_IN_ORDER} LIMIT {{count}}
+    ) AS earliest
+    UNION ALL
+    SELECT number FROM leases_queue
+    WHERE state <> 'done' AND name IN (SELECT intent.name {FROM_OPEN_INTENTS})
+) {_IN_ORDER}
+"""
+# This reads only the index. The caller corrects the totals for the notable jobs.
+COUNT_AS_WAITING: Final = f"""
+SELECT queue, 'waiting', count(*), NULL FROM leases_queue AS job
+WHERE {IN_QUEUE} {_NOT_DONE} GROUP BY state, queue
+"""
 # The same columns for other leases. The caller appends IS_NOT_JOB if the database has a queue.
 _HOLD_STATUS: Final = """
 SELECT resource,
