@@ -60,8 +60,6 @@ from leasekit.errors import (
     TransactionConflict,
     Unfit,
 )
-from leasekit.holds.held import Held
-from leasekit.holds.hold import hold
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:
@@ -69,6 +67,8 @@ if TYPE_CHECKING:
     from leasekit.backends.postgres.driver import Refused as Refused
     from leasekit.backends.postgres.driver import Unanswered as Unanswered
     from leasekit.holds.files.edit import HeldCopy, edit
+    from leasekit.holds.held import Held
+    from leasekit.holds.hold import hold
     from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry, wake
     from leasekit.queue.details import Details, StepStatus
     from leasekit.queue.results import result
@@ -132,9 +132,11 @@ __all__ = [
     "work",
 ]
 
-# These are imported on first use, so that `leases run` starts faster.
+# These are imported on first use, so that each `leases` command loads only what it needs.
 _LAZY_EXPORTS: Final = {
     "connect": "backends.pool",
+    "Held": "holds.held",
+    "hold": "holds.hold",
     **dict.fromkeys(("edit", "HeldCopy"), "holds.files.edit"),
     **dict.fromkeys(
         ("add", "add_many", "cancel", "forget", "resolve", "retry", "wake"), "queue.api"

@@ -1,11 +1,13 @@
 """Entry point of the `leases` command. In a checkout, run it as `python3 -m leasekit`."""
 
+import gc
 import os
 import signal
 import sqlite3
 import sys
 from collections.abc import Callable, Sequence
 from importlib import import_module
+from types import ModuleType
 from typing import Final
 
 from leasekit.cli.display.messages import describe_error, flush_output, print_message
@@ -62,8 +64,11 @@ Run `leases SUBCOMMAND --help` for its arguments and exit statuses."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the subcommand in `argv` (default: the command line) and return its exit status."""
-    status = _run(sys.argv[1:] if argv is None else argv)
+    """Run the subcommand in `argv` and return its exit status.
+
+    Without `argv`, run the command line, and assume that the process does nothing else.
+    """
+    status = _run(sys.argv[1:] if argv is None else argv, owns_process=argv is None)
     try:
         flush_output()
     except OSError:  # already reported; the interpreter's final flush would report it again
@@ -71,12 +76,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     return status
 
 
-def _run(argv: Sequence[str]) -> int:
+def _run(argv: Sequence[str], *, owns_process: bool) -> int:
     """Run a subcommand, and turn its exceptions into messages and exit statuses."""
     try:
         try:
             with defer_suspension(), printing_events():
-                return _dispatch(argv)
+                return _dispatch(argv, owns_process=owns_process)
         finally:
             flush_output()
     except BrokenPipeError:
@@ -97,7 +102,7 @@ def _run(argv: Sequence[str]) -> int:
         return ExitStatus.FAILED
 
 
-def _dispatch(argv: Sequence[str]) -> int:
+def _dispatch(argv: Sequence[str], *, owns_process: bool) -> int:
     subcommand = argv[0] if argv else ""
     if subcommand in ("", "-h", "--help"):
         print(USAGE)
@@ -110,9 +115,20 @@ def _dispatch(argv: Sequence[str]) -> int:
         raise CommandError(
             ExitStatus.USAGE, f"unknown subcommand {subcommand!r} (choose from {choices})"
         )
-    module = import_module(f"leasekit.cli.commands.{subcommand}")
+    load = _import_permanently if owns_process else import_module
+    module = load(f"leasekit.cli.commands.{subcommand}")
     function: Callable[[Sequence[str]], int] = getattr(module, subcommand)
     return function(argv[1:])
+
+
+def _import_permanently(name: str) -> ModuleType:
+    """Import a module, and exempt all existing objects from garbage collection, even at exit."""
+    gc.disable()
+    try:
+        return import_module(name)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ The command stays in this process group, so that `run` or `work` can terminate i
 """
 
 import os
-import selectors
+import select
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -32,12 +32,12 @@ def capture_output(
     """
     reader, writer = os.pipe()
     output = bytearray()
-    selector = selectors.PollSelector()  # select() refuses descriptors above 1023
-    selector.register(reader, selectors.EVENT_READ)
+    poller = select.poll()  # select() refuses descriptors above 1023
+    poller.register(reader, select.POLLIN)
 
     def read(timeout_seconds: float) -> bool:
         """Return whether there was any output."""
-        if not selector.select(timeout_seconds):
+        if not poller.poll(timeout_seconds * 1000):
             return False
         data = os.read(reader, READ_SIZE)
         if len(output) <= limit_bytes:  # the rest is discarded, so that the command can finish

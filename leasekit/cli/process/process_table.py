@@ -50,8 +50,8 @@ def read_processes(*pids: int) -> ProcessTable:
     """Return the processes that have these PIDs now."""
     processes = {}
     for pid in pids:
-        with suppress(OSError), open(f"/proc/{pid}/stat", encoding="latin-1") as file:
-            pid_and_name, _, rest = file.read().rpartition(")")
+        with suppress(OSError), open(f"/proc/{pid}/stat", "rb") as file:
+            pid_and_name, _, rest = file.read().decode("latin-1").rpartition(")")
             fields = rest.split()
             processes[ProcessId(pid, fields[STAT_START_TIME])] = ProcessInfo(
                 name=pid_and_name.partition("(")[2],

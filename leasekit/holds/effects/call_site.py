@@ -21,9 +21,9 @@ An attempt that crashes stores nothing more. A running call is therefore owed *p
 before its caller is recorded, and the attempt waives that once it can do without the call.
 """
 
-import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any
+lazy import inspect
 
 from leasekit.backends.base import Session
 from leasekit.errors import GiveUp

@@ -4,10 +4,10 @@ A `LeaseRow` has the database's clock, as `rules` does. A `Lease` has this machi
 counts from before the call, so that a slow call cannot overstate it.
 """
 
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, cast
+lazy import json
 
 from leasekit.backends.base import Parameters, Query, Row, Session, Transaction, clock
 from leasekit.backends.retry import ConflictLimit, transact
