@@ -1,12 +1,14 @@
-"""Measure the overhead of `leases run`, compared with `flock` and with Python startup.
+"""Measure how long the `leases` command takes, as a whole process.
 
-    python3 benchmarks/bench_run.py [ROUNDS]
+    python3 benchmarks/bench_run.py [ROUNDS] [--baseline FOLDER]
 
-Each variant runs once per round (default: 100 rounds). The output gives its median time and
-quartiles in milliseconds, and the median as a multiple of the bare command's. The last line is the
-time of `leases run` minus the times of the bare command and of Python startup.
+`leases run` and `leases effect` wrap a trivial command, beside `flock` and Python's startup.
+`leases status` shows 100,000 waiting jobs on a terminal, beside a program that counts as many tasks
+of huey. Each variant runs once per round. The output gives its median time and quartiles in
+milliseconds. A ratio is the median of those of the rounds, and above 1 means that ours is faster.
 """
 
+import argparse
 import os
 import shutil
 import statistics
@@ -14,53 +16,203 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
+type Variant = Callable[[int], float]  # takes the number of the round, and returns milliseconds
+
 PROJECT: Final = Path(__file__).resolve().parent.parent
-COMMAND: Final = ("true",)
-OUTPUT_COMMAND: Final = ("cp", "/dev/null", "{output}")
+PYTHON: Final = sys.executable, "-P"  # the working directory must not hide a checkout
+LEASES: Final = *PYTHON, "-m", "leasekit"
+JOBS: Final = 100_000
 # Cache bytecode, as an installed package would.
-ENVIRONMENT: Final = {**os.environ, "PYTHONPATH": str(PROJECT), "PYTHONDONTWRITEBYTECODE": ""}
+ENVIRONMENT: Final = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
+BASELINE: Final = "{} (baseline)"
+STATUS: Final = "leases status"
+HUEY_COUNT: Final = "huey's count"
+
+# Each round needs a name that has been held before, and is not done.
+HOLD_NAMES: Final = """
+import sys, leasekit
+for number in range(int(sys.argv[1])):
+    with leasekit.hold(f"retry-{number}"):
+        pass
+"""
+ADD_JOBS: Final = f"""
+import sys, leasekit
+leasekit.add(*(f"job-{{number}}" for number in range({JOBS})), db=sys.argv[1])
+"""
+# huey imports these packages if they are installed, which can double its time.
+OPEN_HUEY: Final = """
+import sys
+sys.modules.update(cysqlite=None, gevent=None, redis=None)
+from huey import SqliteHuey
+huey = SqliteHuey(filename=sys.argv[1], fsync=False)
+"""
+ADD_TASKS: Final = f"""{OPEN_HUEY}
+@huey.task()
+def task(name): pass
+for number in range({JOBS}):
+    task(f"job-{{number}}")
+"""
+COUNT_TASKS: Final = f"{OPEN_HUEY}print(f'{{huey.pending_count():,}} waiting')"
 
 
 def main() -> None:
     """Time the variants in alternating rounds, and print the results."""
-    rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 100
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "rounds", metavar="ROUNDS", nargs="?", type=int, default=100, help="default: 100"
+    )
+    parser.add_argument(
+        "--baseline", metavar="FOLDER", type=Path, help="also time this checkout of the project"
+    )
+    options = parser.parse_args()
+    if options.rounds < 2:
+        parser.error("quartiles require at least 2 rounds")
+    if options.baseline and not (options.baseline / "leasekit").is_dir():
+        parser.error(f"{options.baseline} has no folder leasekit")
+
+    with tempfile.TemporaryDirectory(prefix="leases-bench-") as directory, ExitStack() as stack:
+        variants = prepare_others(Path(directory))
+        ours = stack.enter_context(prepare_checkout(PROJECT, options.rounds))
+        theirs = {}
+        if options.baseline:
+            theirs = stack.enter_context(prepare_checkout(options.baseline, options.rounds))
+        for name, variant in ours.items():
+            variants[name] = variant
+            if theirs:
+                variants[BASELINE.format(name)] = theirs[name]
+        report(measure(variants, options.rounds))
+
+
+def prepare_others(directory: Path) -> dict[str, Variant]:
+    """Return the variants that do not use this project."""
+    variants = {"bare command": timed("true"), "Python startup": timed(*PYTHON, "-c", "pass")}
+    if shutil.which("flock"):
+        variants["flock"] = timed("flock", "-n", f"{directory}/lock", "true")
+    if find_spec("huey"):
+        tasks = f"{directory}/huey.db"
+        subprocess.run((*PYTHON, "-c", ADD_TASKS, tasks), check=True, env=ENVIRONMENT)
+        variants[HUEY_COUNT] = partial(time_count, (*PYTHON, "-c", COUNT_TASKS, tasks), ENVIRONMENT)
+    else:
+        print(f"skipping {HUEY_COUNT}, which requires: pip install huey")
+    return variants
+
+
+@contextmanager
+def prepare_checkout(checkout: Path, rounds: int) -> Iterator[dict[str, Variant]]:
+    """Yield the variants of one checkout, which has its own databases."""
     with tempfile.TemporaryDirectory(prefix="leases-bench-") as directory:
-        python = (sys.executable, "-c", "pass")
-        leases = (sys.executable, "-m", "leasekit", "run", "--db", f"{directory}/jobs.db", "name")
-        variants = {
-            "bare command": COMMAND,
-            "Python startup": python,
-            "leases run": (*leases, *COMMAND),
-            "leases run --output": (*leases, "--output", f"{directory}/o", *OUTPUT_COMMAND),
-        }
-        if shutil.which("flock"):
-            variants["flock"] = ("flock", "-n", f"{directory}/lock", *COMMAND)
-        for command in variants.values():
-            time_command(command)  # fills the bytecode cache
-        times_ms: dict[str, list[float]] = {name: [] for name in variants}
-        for _ in range(rounds):
-            for name, command in variants.items():
-                times_ms[name].append(time_command(command))
-    median_ms = {name: statistics.median(times) for name, times in times_ms.items()}
-    for name, times in times_ms.items():
-        low, _, high = statistics.quantiles(times, n=4)
-        ratio = median_ms[name] / median_ms["bare command"]
-        print(
-            f"{name:20} {median_ms[name]:6.1f} ms (quartiles {low:.1f} to {high:.1f}), "
-            f"{ratio:.1f} times as long as the bare command"
-        )
-    overhead_ms = median_ms["leases run"] - median_ms["bare command"] - median_ms["Python startup"]
-    print(f"overhead of leases run, excluding the command and Python startup: {overhead_ms:.1f} ms")
+        env = {**ENVIRONMENT, "PYTHONPATH": str(checkout.resolve())}
+        env["LEASES_DB"] = f"{directory}/runs.db"
+        jobs = f"{directory}/jobs.db"
+        subprocess.run((*PYTHON, "-c", HOLD_NAMES, str(rounds + 1)), check=True, env=env)
+        subprocess.run((*PYTHON, "-c", ADD_JOBS, jobs), check=True, env=env)
+        run = partial(timed, *LEASES, "run", env=env)
+        output = "--output", f"{directory}/output", "cp", "/dev/null", "{output}"
+        with enclosing_run(f"{directory}/effects.db", env) as inner_env:
+            yield {
+                "leases run": run("name", "true"),
+                "leases run --output": run("name", *output),
+                "leases run --once": run("first-{round}", "--once", "true"),
+                "leases run --once, as a retry": run("retry-{round}", "--once", "true"),
+                "leases effect": timed(*LEASES, "effect", "step-{round}", "true", env=inner_env),
+                STATUS: partial(time_count, (*LEASES, "status", "--db", jobs), env),
+            }
 
 
-def time_command(command: tuple[str, ...]) -> float:
+@contextmanager
+def enclosing_run(db: str, env: Mapping[str, str]) -> Iterator[dict[str, str]]:
+    """Keep `leases run --once` running, and yield the environment of its command."""
+    script = "env | grep ^LEASE_; echo; cat"  # which ends when its input is closed
+    command = *LEASES, "run", "--db", db, "name", "--once", "sh", "-c", script
+    variables = {}
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, text=True
+    ) as process:
+        for line in process.stdout or ():
+            name, is_variable, value = line.removesuffix("\n").partition("=")
+            if not is_variable:
+                break
+            variables[name] = value
+        yield {**env, **variables}
+
+
+def timed(*command: str, env: Mapping[str, str] = ENVIRONMENT) -> Variant:
+    """Return the variant that runs a command, with the round's number in place of `{round}`."""
+
+    def variant(number: int) -> float:
+        return time_command([word.replace("{round}", str(number)) for word in command], env)
+
+    return variant
+
+
+def time_count(command: Sequence[str], env: Mapping[str, str], _: int) -> float:
+    """Time a command that prints to a terminal, and check that it has counted all the jobs."""
+    controller, terminal = os.openpty()
+    with open(controller, "rb", buffering=0) as screen:
+        with open(terminal, "wb"):
+            milliseconds = time_command(command, env, terminal)  # one screen fits in the buffer
+        output = b""
+        with suppress(OSError):  # Linux reports the end as an error
+            while data := screen.read(4096):
+                output += data
+    if f"{JOBS:,} waiting".encode() not in output:
+        raise SystemExit(f"bench_run.py: expected {JOBS:,} waiting jobs, got {output!r}")
+    return milliseconds
+
+
+def time_command(
+    command: Sequence[str], env: Mapping[str, str], stdout: int | None = None
+) -> float:
     """Run a command, and return its duration in milliseconds."""
     started = time.perf_counter()
-    subprocess.run(command, check=True, env=ENVIRONMENT)
+    subprocess.run(command, check=True, env=env, stdout=stdout)
     return (time.perf_counter() - started) * 1000
+
+
+def measure(variants: Mapping[str, Variant], rounds: int) -> dict[str, list[float]]:
+    """Return the times of each variant. Every other round runs them in reverse order."""
+    for variant in variants.values():
+        variant(rounds)  # fills the bytecode cache
+    times_ms: dict[str, list[float]] = {name: [] for name in variants}
+    for number in range(rounds):
+        for name in list(variants)[:: -1 if number % 2 else 1]:
+            times_ms[name].append(variants[name](number))
+    return times_ms
+
+
+def report(times_ms: Mapping[str, list[float]]) -> None:
+    """Print the times, and then the comparisons."""
+    for name, times in times_ms.items():
+        print(f"{name:42} {summarize(times, '.1f')} ms")
+    print("\ntime added to the command, besides Python startup:")
+    base_ms = sum(statistics.median(times_ms[name]) for name in ("bare command", "Python startup"))
+    ours = [name for name in times_ms if name.startswith("leases") and "baseline" not in name]
+    for name in ours:
+        if name != STATUS:
+            print(f"{name:42} {statistics.median(times_ms[name]) - base_ms:6.1f} ms")
+    pairs = [(BASELINE.format(name), name) for name in ours] + [(HUEY_COUNT, STATUS)]
+    if pairs := [(other, name) for other, name in pairs if other in times_ms]:
+        print("\nthe other's time divided by ours:")
+    for other, name in pairs:
+        ratios = [a / b for a, b in zip(times_ms[other], times_ms[name], strict=True)]
+        print(f"{other:42} {summarize(ratios, '.2f')}")
+
+
+def summarize(values: Sequence[float], number_format: str) -> str:
+    """Return the median and the quartiles."""
+    low, median, high = (
+        format(each, number_format) for each in statistics.quantiles(values, method="inclusive")
+    )
+    return f"{median:>6} (quartiles {low} to {high})"
 
 
 if __name__ == "__main__":
