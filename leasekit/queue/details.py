@@ -1,21 +1,29 @@
 """Read what `status` reports only for a given name: its payload, result, steps and history."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Sequence
+from itertools import batched
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import Backend, Query, Row
+from leasekit.backends.base import Backend, Query, Row, with_list
 from leasekit.backends.retry import is_transient
-from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerError
+from leasekit.errors import JobFailed, JobUnfinished, ResultUnavailable, ServerError
 from leasekit.queue.results import parse_result
 from leasekit.records.events import sql as event_sql
 from leasekit.records.events.reader import Event, has_history, parse_event, real_path
-from leasekit.records.jobs import report_sql, sql, values
+from leasekit.records.jobs import report_sql, values
 from leasekit.records.steps.model import Effect
 from leasekit.records.steps.step_order import StepOrder
 from leasekit.records.steps.store import parse_effect
 from leases import raise_if_interrupt
 
 MAX_DISCARDABLE: Final = 3  # parallel agents can have got a reply after the rejected one
+PAGE_SIZE: Final = 32  # names for one snapshot; each can have a payload and a result of 1 MiB
+HISTORY: Final = (
+    event_sql.GET_FIRST_ERROR,
+    event_sql.GET_LAST_ERROR,
+    event_sql.GET_OUTCOME,
+    event_sql.LIST_RECENT,
+)
 
 
 class _StepFields(NamedTuple):
@@ -104,22 +112,37 @@ class DetailsReader:
         self._has_queue = has_queue
         self._has_history = has_history(backend)
 
-    def read(self, name: str, *, is_listed: bool) -> Details:
-        """Return the details of a name. One that is not listed can also be an edited file."""
-        details = self._read_history(name)
-        if not is_listed and not details.history:
-            details = self._read_history(self._backend.local_host + real_path(name))
-        if not self._has_queue:
-            return details
-        templates = report_sql.GET_PAYLOAD, sql.GET_RESULT, report_sql.LIST_STEPS
-        queries: list[Query] = [(each, {"name": name}) for each in templates]
-        _, (payloads, results, steps) = self._backend.scan(*queries)
-        for (payload,) in payloads:
-            details = details._replace(payload=_decode(payload))
-        details = details._replace(steps=_parse_steps(steps))
+    def read(self, names: Iterable[str], listed: Container[str]) -> dict[str, Details]:
+        """Return the details of each name. One that is not listed can also be an edited file."""
+        details: dict[str, Details] = {}
+        for page in batched(names, PAGE_SIZE, strict=False):
+            details |= zip(page, self._read_histories(page), strict=True)
+            others = [name for name in page if name not in listed and not details[name].history]
+            files = [self._backend.local_host + real_path(name) for name in others]
+            details |= zip(others, self._read_histories(files), strict=True)
+            if self._has_queue:
+                self._add_records(page, details)
+        return details
+
+    def _add_records(self, names: Sequence[str], details: dict[str, Details]) -> None:
+        list_steps, parameters = with_list(report_sql.LIST_STEPS, names)
+        _, (jobs, step_rows) = self._backend.scan(
+            with_list(report_sql.LIST_VALUES, names),
+            (f"{list_steps} {report_sql.STEP_ORDER}", parameters),
+        )
+        for name, payload, *columns in jobs:
+            with_payload = details[name]._replace(payload=_decode(payload))
+            details[name] = self._with_result(with_payload, name, tuple(columns))
+        steps: dict[str, list[Row]] = {}
+        for row in step_rows:
+            steps.setdefault(row[0], []).append(row[1:])
+        for name, rows in steps.items():
+            details[name] = details[name]._replace(steps=_parse_steps(rows))
+
+    def _with_result(self, details: Details, name: str, row: Row) -> Details:
         try:
-            return details._replace(result=parse_result(self._backend, name, list(results)))
-        except JobNotFound, JobUnfinished, JobFailed:
+            return details._replace(result=parse_result(self._backend, name, [row]))
+        except JobUnfinished, JobFailed:
             return details
         except ResultUnavailable as error:
             return details._replace(result_error=error.reason)
@@ -127,25 +150,24 @@ class DetailsReader:
             raise_if_interrupt(error)
             return details._replace(result_error=str(error))
 
-    def _read_history(self, name: str) -> Details:
-        if not self._has_history:
-            return Details()
-        templates = event_sql.GET_FIRST_ERROR, event_sql.GET_LAST_ERROR, event_sql.GET_OUTCOME
-        queries: list[Query] = [
-            (template, {"name": name}) for template in (*templates, event_sql.LIST_RECENT)
-        ]
-        try:
-            *singles, recent = self._backend.read(*queries).results
-        except ServerError as error:
-            if is_transient(error):
-                raise
-            self._has_history = False  # this role may not read it
-            return Details()
-        first_error, last_error, outcome = (next(map(parse_event, rows), None) for rows in singles)
-        history = tuple(map(parse_event, reversed(recent)))
-        return Details(
-            first_error=first_error, last_error=last_error, outcome=outcome, history=history
-        )
+    def _read_histories(self, names: Sequence[str]) -> list[Details]:
+        queries: list[Query] = [(each, {"name": name}) for name in names for each in HISTORY]
+        if queries and self._has_history:
+            try:
+                results = self._backend.read(*queries).results
+                return list(map(_parse_history, batched(results, len(HISTORY), strict=True)))
+            except ServerError as error:
+                if is_transient(error):
+                    raise
+                self._has_history = False  # this role may not read it
+        return [Details()] * len(names)
+
+
+def _parse_history(results: Sequence[list[Row]]) -> Details:
+    *singles, recent = results
+    first_error, last_error, outcome = (next(map(parse_event, rows), None) for rows in singles)
+    history = tuple(map(parse_event, reversed(recent)))
+    return Details(first_error=first_error, last_error=last_error, outcome=outcome, history=history)
 
 
 def _parse_steps(rows: Iterable[Row]) -> tuple[StepStatus, ...]:

@@ -389,8 +389,6 @@ def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
         report.add_list(rows, is_counted=False)
     if names and list_jobs:
         listed = {job.name for job in report.jobs()}
-        reader = DetailsReader(backend, has_queue=has_queue)
-        for name in names:
-            if name in listed or queue is None:
-                report.details[name] = reader.read(name, is_listed=name in listed)
+        selected = [name for name in names if name in listed or queue is None]
+        report.details = DetailsReader(backend, has_queue=has_queue).read(selected, listed)
     return report

@@ -18,7 +18,7 @@ print(*sys.modules.keys() - before)
 sys.exit(status)"""
 LISTING = sys.executable, "-c", LIST_MODULES
 # No subcommand here needs these.
-SLOW_MODULES = {"_colorize", "asyncio", "logging", "subprocess", "traceback"}
+SLOW_MODULES = {"_colorize", "asyncio", "inspect", "logging", "ssl", "subprocess", "traceback"}
 
 
 @slow
@@ -42,13 +42,13 @@ class ImportTest(CommandTest):
         self.assert_not_imported(modules, "run", "--once", "name", "true", program=LISTING)
 
     def test_effect(self):
-        modules = "inspect", "pathlib", "leasekit.holds.gate"
+        modules = "pathlib", "leasekit.holds.gate"
         effect = *LISTING, "effect", "step", "true"
         self.assert_not_imported(modules, "run", "--once", "name", *effect)
 
     def test_status(self):
         add("job", db=self.db)
-        modules = "inspect", "leasekit.holds", "leasekit.queue.details"
+        modules = "leasekit.holds", "leasekit.queue.details"
         self.assert_not_imported(modules, "status", program=LISTING)
 
 

@@ -38,6 +38,7 @@ from leases import (
     FencedSink,
     LeaseTable,
     _Database,
+    _posix_uri,
     describe_shared_mount,
     identify_file,
     is_mounted,
@@ -404,7 +405,8 @@ class SQLiteTransaction:
 @scoped
 def connect(path: str, uri_parameters: str = "mode=rw") -> Iterator[sqlite3.Connection]:
     """Open a plain connection to an existing database, and add its path to error messages."""
-    uri = f"{pathlib.Path(path).as_uri()}?{uri_parameters}"
+    location = _posix_uri(path) if os.name == "posix" else pathlib.Path(path).as_uri()
+    uri = f"{location}?{uri_parameters}"
     try:
         with closing(
             sqlite3.connect(uri, uri=True, timeout=BUSY_TIMEOUT_SECONDS, isolation_level=None)

@@ -12,7 +12,7 @@ from leasekit.records.events.model import (
     STOPPED_DETAIL,
 )
 from leasekit.records.events.sql import has_name
-from leasekit.records.jobs.sql import HAS_NO_CALL, IN_QUEUE
+from leasekit.records.jobs.sql import FROM_JOB_AND_LEASE, HAS_NO_CALL, IN_QUEUE, RESULT_COLUMNS
 from leasekit.records.leases.statements import FROM_OPEN_INTENTS
 from leasekit.records.steps.sql import EFFECT_COLUMNS, LACKS_RESULT
 
@@ -90,12 +90,13 @@ STATUS_OF_UNKNOWN_HOLDS: Final = f"""
 STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
 IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
 
-GET_PAYLOAD: Final = "SELECT payload FROM leases_queue AS job WHERE name = {name}"
+# The caller appends a parenthesized list of names to these two.
+LIST_VALUES: Final = f"SELECT name, payload, {RESULT_COLUMNS} {FROM_JOB_AND_LEASE} WHERE name IN"
 LIST_STEPS: Final = f"""
-SELECT step, (SELECT fence FROM sink WHERE resource = {{name}}), {EFFECT_COLUMNS}
-FROM leases_effect AS effect
-WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
+SELECT name, step, (SELECT fence FROM sink WHERE resource = name), {EFFECT_COLUMNS}
+FROM leases_effect AS effect WHERE state <> 'forgotten' AND name IN
 """
+STEP_ORDER: Final = "ORDER BY epoch, step"
 LIST_BINDINGS: Final = f"""
 SELECT step, CASE WHEN state = 'open' AND {HAS_NO_CALL} THEN 'cleared' ELSE state END,
     epoch, may_repeat, was_resolved, binding

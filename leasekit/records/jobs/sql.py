@@ -63,11 +63,12 @@ SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('ope
 IS_LATEST_ATTEMPT: Final = "SELECT 1 FROM leases_queue WHERE name = {name} AND epoch = {epoch}"
 HAS_JOB_IN_QUEUE: Final = "SELECT 1 FROM leases_queue WHERE queue = {queue} LIMIT 1"
 GET_INPUT: Final = "SELECT queue, payload FROM leases_queue WHERE name = {name}"
-GET_RESULT: Final = """
-SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error,
-    job.epoch
-FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
+RESULT_COLUMNS: Final = """
+CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error,
+job.epoch
 """
+FROM_JOB_AND_LEASE: Final = "FROM leases_queue AS job LEFT JOIN lease ON resource = name"
+GET_RESULT: Final = f"SELECT {RESULT_COLUMNS} {FROM_JOB_AND_LEASE} WHERE name = {{name}}"
 GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {IS_SUPPORTED}"
 SET_REASON: Final = """
 UPDATE leases_queue SET reason = {reason}, reason_kind = {reason_kind}, lock_waits = {lock_waits}

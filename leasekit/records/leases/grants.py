@@ -93,9 +93,12 @@ def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
 
     def apply(transaction: Transaction) -> None:
         row = parse_lease(lease.resource, transaction.results[0])
-        statements.save(transaction, [(row, rules.release(row, lease))])
-        if recorder and ending:
+        released = rules.release(row, lease)
+        statements.save(transaction, [(row, released)])
+        if recorder and ending and released == row:  # an earlier commit may have recorded it
             recorder.add_ending(transaction, ending)
+        elif recorder and ending:
+            recorder.add(transaction, [ending])
 
     transact(session, [(GET_LEASE, {"name": lease.resource})], apply)
 
