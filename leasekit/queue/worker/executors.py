@@ -2,6 +2,7 @@
 
 import os
 import threading
+from collections import deque
 from collections.abc import Callable, Sized
 from contextvars import copy_context
 from queue import SimpleQueue
@@ -68,19 +69,29 @@ class ThreadExecutor(Executor):
         self._function = function
         self._context = copy_context()  # of the caller of `work`; each handler gets a copy
         self._threads: list[threading.Thread] = []
-        self._submitted: SimpleQueue[Attempt | None] = SimpleQueue()  # None ends the threads
+        self._submitted: deque[Attempt] = deque()
+        self._wakeups: SimpleQueue[bool] = SimpleQueue()  # False ends the threads
+        self._is_waking = False  # whether a thread is about to look for an attempt
         self._ended = Endings()
         self._running: dict[Attempt, threading.Thread | None] = {}  # None until it starts
 
     def submit(self, attempt: Attempt) -> None:
-        """Pass the attempt to an idle thread."""
+        """Queue the attempt, and make sure that a thread is free for it."""
         attempt.start_timer()
         self._running[attempt] = None
         if len(self._running) > len(self._threads):
             thread = threading.Thread(target=self._serve, name="leasekit-handler", daemon=True)
             self._threads.append(thread)
             thread.start()
-        self._submitted.put(attempt)
+        self._submitted.append(attempt)
+        if attempt.claimed.staging_dir:  # setting up the next job's output can take long
+            self.start_batch()
+
+    def start_batch(self) -> None:
+        """Wake one thread, which wakes the next. Short handlers then need few switches."""
+        if self._submitted and not self._is_waking:
+            self._is_waking = True
+            self._wakeups.put(True)
 
     def wait(self, timeout_seconds: float, announcer: int | None = None) -> None:
         """Return when a handler has ended or `announcer` is readable, or after the timeout."""
@@ -95,7 +106,7 @@ class ThreadExecutor(Executor):
 
     def stop(self) -> None:
         """Let the threads end after their handlers."""
-        self._submitted.put(None)
+        self._wakeups.put(False)
         self._ended.close()
 
     def is_busy(self) -> bool:
@@ -108,15 +119,27 @@ class ThreadExecutor(Executor):
         return False
 
     def _serve(self) -> None:
+        is_open = True
         try:
-            while attempt := self._submitted.get():
-                self._running[attempt] = threading.current_thread()
-                run = self._context.copy().run
-                end_handler(attempt, run(run_handler, self._function, attempt.held))
-                if self._running.pop(attempt, None) is None:  # `detach` came first
-                    return
-                del attempt, run  # an idle thread must not keep a payload or a traceback alive
-                self._ended.set()
-            self._submitted.put(None)  # for the next thread
+            while is_open:
+                if not (is_open := self._wakeups.get()):
+                    self._wakeups.put(False)  # for the next thread
+                self._is_waking = False
+                while attempt := self._take():
+                    run = self._context.copy().run
+                    end_handler(attempt, run(run_handler, self._function, attempt.held))
+                    if self._running.pop(attempt, None) is None:  # `detach` came first
+                        return
+                    del attempt, run  # an idle thread must not keep a payload or a traceback alive
+                    self._ended.set()
         finally:
             django_connections.close_all()
+
+    def _take(self) -> Attempt | None:
+        try:
+            attempt = self._submitted.popleft()
+        except IndexError:
+            return None
+        self._running[attempt] = threading.current_thread()
+        self.start_batch()
+        return attempt
