@@ -142,6 +142,7 @@ class AddTest(RoundTripTestCase):
 
     def test_new_job_takes_one_trip_and_a_duplicate_two(self):
         self.add()
+        self.assertEqual(self.count_trips(self.add, "first"), 2)  # which is also announced
         self.assertEqual([self.count_trips(self.add, "job") for _ in range(2)], [1, 2])
         self.assertRaises(JobConflict, self.add, "job", payload=1)
 
