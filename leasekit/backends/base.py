@@ -193,6 +193,9 @@ class Session(Protocol):
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and a new call can use it."""
 
+    def set_thread(self, thread_id: int | None) -> None:
+        """Give a session of a detached backend to another thread, or to none."""
+
     def close(self) -> None:
         """Close the session, unless it is closed. Any thread can do so while it is not in use."""
 
@@ -230,6 +233,9 @@ class Backend(Protocol):
 
     def keep_connected(self) -> AbstractContextManager[object]:
         """Let the calling thread's `read` calls share one server connection during a block."""
+
+    def detach(self) -> Backend:
+        """Return a backend with its own connection to any server, for one thread at a time."""
 
 
 def with_list(template: str, values: Iterable[str]) -> Query:

@@ -20,7 +20,7 @@ class Database(ABC):
     def close(self) -> None:
         """Wait for the calls in progress, and close the connections. A later call connects again.
 
-        Only the main thread can close its own connection. Holds and workers keep theirs.
+        Holds and workers keep theirs.
         """
 
     def __enter__(self) -> Database:

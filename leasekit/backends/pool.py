@@ -1,40 +1,37 @@
 """`connect`: share a few open connections among the threads of a process.
 
-A connection belongs to the thread that opened it. The main thread lasts as long as the process, so
-it has its own. Other threads come and go, and pass their calls to a few background threads.
+They close at exit and, on SQLite, before a fork, because a child cannot use a file that its parent
+had open. A child ignores its parent's connections to a server.
 """
 
-import copy
-import math
+import atexit
+import logging  # noqa: F401  # see the end of this module
 import os
-import queue
 import sys
 import threading
-import time
 from collections.abc import Callable
-from concurrent.futures import Future
-from contextlib import AbstractContextManager, nullcontext
-from contextvars import Context, copy_context
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+from weakref import WeakSet
 
-from leasekit.backends import pool_hooks
-from leasekit.backends.base import (
-    BUSY_TIMEOUT_SECONDS,
-    Backend,
-    Query,
-    ServerLocation,
-    Session,
-    Snapshot,
-)
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Snapshot
+from leasekit.backends.connection_pool import ConnectionPool, Lender, can_wait
 from leasekit.backends.handle import Database, DatabaseArgument
-from leasekit.backends.kept_connection import KeptConnection
-from leasekit.backends.retry import is_transient
+from leasekit.backends.lazy_session import LazySession
+from leasekit.backends.retry import is_transient, retry_briefly
 from leasekit.backends.spool import RowSpool
+from leasekit.backends.sqlite.backend import SQLiteSession
 from leasekit.backends.urls import locate
-from leasekit.util.threads import start_with_signals_blocked
+from leasekit.errors import ServerError
+from leases import describe_shared_mount
 
-MAX_THREADS: Final = 4
+POOL_SIZE: Final = 4
+LIST_OWN_TABLES: Final[Query] = "SELECT 1 FROM {tables} WHERE name IN ('lease', 'sink')", {}
+
+_backends: Final[WeakSet[PooledBackend]] = WeakSet()
+_fork_lock: Final = Lender(object, 1)  # keeps a new handle from opening a file during a fork
+_forking: Final = threading.local()
 
 
 def connect(db: DatabaseArgument = None) -> Database:
@@ -44,10 +41,10 @@ def connect(db: DatabaseArgument = None) -> Database:
         add("mail/42", payload={"to": "ops@example.com"}, db=db)
 
     The handle connects on first use, so it can be created when a module is imported. Threads and
-    asyncio tasks can share it. It has at most five connections: one for the main thread, and four
-    for which the other threads take turns. It replaces any that the server has closed. A hold or a
-    worker that receives the handle opens its own connections, and so does a process that inherits
-    or unpickles it. A pickled handle includes any password in the URL.
+    asyncio tasks can share it, and take turns on at most four connections. It replaces any that
+    the server has closed. A hold or a worker that receives the handle opens its own connections,
+    and so does a process that inherits or unpickles it. A pickled handle includes any password in
+    the URL.
 
     Args:
         db: Database path or URL. Defaults to the current value of the `LEASES_DB` environment
@@ -69,7 +66,7 @@ class _PooledDatabase(Database):
         self._pool = PooledBackend(backend)
 
     def close(self) -> None:
-        self._pool.close()
+        self._pool.pool.close()
 
     def __reduce__(self) -> tuple[Callable[..., Database], tuple[object]]:
         if address := self._backend.full_address():
@@ -77,210 +74,101 @@ class _PooledDatabase(Database):
         return _PooledDatabase, (self._backend,)
 
 
-class _Task(NamedTuple):
-    operation: Callable[[KeptConnection], Any]
-    context: Context  # the caller's, for its log filters
-    future: Future[Any]
-    submitted_at: float
-
-
-class _Threads:
-    """Background threads that take tasks in order, each with its own connection."""
-
-    def __init__(self, backend: Backend, open_connections: list[KeptConnection]) -> None:
-        self._new_connection = partial(KeptConnection, backend, open_connections)
-        self._threads: list[threading.Thread] = []
-        # Look the class up now, because gevent may have replaced it. None ends the threads.
-        self._tasks: queue.SimpleQueue[_Task | None] = queue.SimpleQueue()
-        self._unfinished: set[Future[Any]] = set()
-        self._outage: tuple[float, BaseException] | None = None  # the latest task's, with its time
-
-    def submit[Result](self, operation: Callable[[KeptConnection], Result]) -> Future[Result]:
-        """Queue a task, and start a thread if none is idle. Callers must exclude each other."""
-        if len(self._threads) < min(len(self._unfinished) + 1, MAX_THREADS):
-            thread = threading.Thread(target=self._serve, name="leasekit-pool", daemon=True)
-            self._threads.append(thread)  # first, because other greenlets can run meanwhile
-            try:
-                start_with_signals_blocked(thread)
-            except RuntimeError:  # the process cannot start more threads
-                self._threads.remove(thread)
-                raise
-        future: Future[Result] = Future()
-        future.set_running_or_notify_cancel()  # so that no caller can cancel it
-        self._unfinished.add(future)
-        self._tasks.put(_Task(operation, copy_context(), future, time.monotonic()))
-        return future
-
-    def are_busy(self) -> bool:
-        """Return whether another task would have to wait."""
-        return len(self._unfinished) >= MAX_THREADS
-
-    def stop(self) -> None:
-        """Let the threads end after the queued tasks. A finalizer can call this method."""
-        self._tasks.put(None)
-
-    def join(self) -> None:
-        """Wait until the stopped threads have closed their connections."""
-        for thread in self._threads:
-            if thread is not threading.current_thread():
-                thread.join()
-
-    def _serve(self) -> None:
-        connection = self._new_connection()
-        while task := self._tasks.get():
-            try:
-                finish = partial(task.future.set_result, self._run(task, connection))
-            except BaseException as error:
-                finish = partial(task.future.set_exception, error)
-            self._unfinished.discard(task.future)
-            finish()
-            del task, finish  # an idle thread must not keep a payload alive
-        self._tasks.put(None)  # for the next thread
-        connection.close()
-
-    def _run(self, task: _Task, connection: KeptConnection) -> Any:
-        # If each task waited out its own timeout, the last caller would wait for all of them.
-        if outage := self._outage:
-            failed_at, error = outage
-            if failed_at - task.submitted_at >= BUSY_TIMEOUT_SECONDS:
-                raise copy.copy(error)
-        try:
-            result = task.context.run(task.operation, connection)
-        except Exception as error:
-            self._outage = (time.monotonic(), copy.copy(error)) if is_transient(error) else None
-            raise
-        self._outage = None
-        return result
-
-
-class _ProcessPool:
-    """The connections of one handle in one process."""
-
-    def __init__(self, backend: Backend) -> None:
-        self._backend = backend
-        self._pid = os.getpid()
-        self._open_connections: list[KeptConnection] = []
-        self._main = KeptConnection(backend, self._open_connections)
-        self._is_main_busy = False  # a signal handler can call during a call
-        self._threads: _Threads | None = None  # until another thread makes a call
-        self.lock = threading.RLock()  # protects `_threads`
-        pool_hooks.register(self, is_file=not backend.is_server)
-
-    def run[Result](self, operation: Callable[[KeptConnection], Result]) -> Result:
-        """Call `operation` with the main thread's connection, or on a background thread."""
-        if not self._can_use_main():
-            with self.lock:
-                future = self._submit(operation)
-            return future.result()
-        try:
-            self._is_main_busy = True
-            return operation(self._main)
-        finally:
-            self._is_main_busy = False
-
-    def try_submit[Result](
-        self, operation: Callable[[KeptConnection], Result]
-    ) -> Future[Result] | None:
-        """Pass `operation` to a background thread, if one is free and `close` is not running."""
-        if not self.lock.acquire(blocking=False):
-            return None
-        try:
-            return None if self._threads and self._threads.are_busy() else self._submit(operation)
-        finally:
-            self.lock.release()
-
-    def _submit[Result](self, operation: Callable[[KeptConnection], Result]) -> Future[Result]:
-        self._threads = self._threads or _Threads(self._backend, self._open_connections)
-        return self._threads.submit(operation)
-
-    def close(self) -> None:
-        """End the background threads and, on the main thread, close its connection too."""
-        with self.lock:
-            threads, self._threads = self._threads, None
-            if threads:
-                threads.stop()
-                threads.join()
-            if self._can_use_main():
-                self._main.close()
-
-    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if is_finalizing() or os.getpid() != self._pid:  # at exit, any module can be gone
-            return
-        if self._threads:
-            self._threads.stop()
-        if self._can_use_main():
-            self._main.close()
-
-    def _can_use_main(self) -> bool:
-        return threading.get_ident() == threading.main_thread().ident and not self._is_main_busy
-
-
 class PooledBackend:
     """A `Backend` that keeps the connections of another one open."""
 
     is_pooled = True
-    location: ServerLocation | None = None  # only holds and workers need it
 
     def __init__(self, plain: Backend) -> None:
         self._plain = plain
-        self.address = plain.address
-        self.is_server = plain.is_server
-        self.local_host = plain.local_host
-        # By process ID, so that a child leaves its parent's alone, however it was forked.
-        self._pools: dict[int, _ProcessPool] = {}
+        self.pool = ConnectionPool(plain, POOL_SIZE, BUSY_TIMEOUT_SECONDS, BUSY_TIMEOUT_SECONDS)
+        with closing(_fork_lock.borrow()) as loan:
+            next(loan)
+            _backends.add(self)
 
-    def full_address(self) -> str | None:
-        """See `Backend`."""
-        return self._plain.full_address()
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._plain, name)
 
     def exists(self) -> bool:
         """Return whether the database has been set up, without creating anything."""
         if not self.is_server:
             return self._plain.exists()
-        return self._run(lambda connection: connection.connected_backend().exists())
-
-    def session(self, timeout_seconds: float, max_connect_seconds: float = math.inf) -> Session:
-        """Open a session outside the pool."""
-        return self._plain.session(timeout_seconds, max_connect_seconds)
+        return self._run(lambda connection: connection.backend().exists())
 
     def call[Result](self, operation: Callable[[Session], Result]) -> Result:
-        """Call `operation` with a kept session, possibly on another thread."""
-        return self._run(lambda connection: connection.call(operation))
-
-    def try_submit[Result](
-        self, operation: Callable[[KeptConnection], Result]
-    ) -> Future[Result] | None:
-        """Start `operation` on a background thread, or return None if it would have to wait."""
-        return None if self._must_close() else self._own_pool().try_submit(operation)
+        """Call `operation` with a kept session."""
+        return self._run(partial(_call, operation))
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""
-        return self._run(lambda connection: connection.read(queries))
+        return self._run(partial(_read, queries))
 
     def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
         """Like `read`, for queries that can take long or have any number of rows."""
-        return self._run(lambda connection: connection.connected_backend().scan(*queries))
+        return self._run(lambda connection: connection.backend().scan(*queries))
 
     def keep_connected(self) -> AbstractContextManager[object]:
         """Do nothing, because the connections stay open anyway."""
         return nullcontext()
 
-    def close(self) -> None:
-        """Close the connections of this process."""
-        if pool := self._pools.get(os.getpid()):
-            pool.close()
-
-    def _run[Result](self, operation: Callable[[KeptConnection], Result]) -> Result:
-        pool = self._own_pool()
+    def _run[Result](self, operation: Callable[[LazySession], Result]) -> Result:
         try:
-            return pool.run(operation)
+            return self.pool.run(operation)
         finally:
-            if self._must_close():
-                pool.close()
+            if "uwsgi" in sys.modules and not self.is_server and _is_uwsgi_master():
+                self.pool.close()
 
-    def _own_pool(self) -> _ProcessPool:
-        pid = os.getpid()
-        return self._pools.get(pid) or self._pools.setdefault(pid, _ProcessPool(self._plain))
 
-    def _must_close(self) -> bool:
-        return not self.is_server and pool_hooks.will_fork_without_hooks()
+def _call[Result](operation: Callable[[Session], Result], connection: LazySession) -> Result:
+    session = connection.resume() or retry_briefly(connection.open)
+    try:
+        return operation(session)
+    except ServerError as error:
+        if not is_transient(error):  # if tables were dropped, a new session creates them
+            connection.close()
+        raise
+
+
+def _read(queries: tuple[Query, ...], connection: LazySession) -> Snapshot:
+    session = connection.resume()
+    if session is None and _can_open_file(connection.backend()):
+        with suppress(PermissionError):  # this user can only read
+            session = connection.open()
+    if isinstance(session, SQLiteSession) and len(queries) == 1:
+        return session.read_one(*queries[0])
+    return connection.backend().read(*queries)
+
+
+def _can_open_file(backend: Backend) -> bool:
+    """Return whether a session on SQLite would create nothing, and would not be refused."""
+    if backend.is_server or not backend.exists():
+        return False
+    has_tables = len(backend.read(LIST_OWN_TABLES).results[0]) == 2
+    return has_tables and not describe_shared_mount(os.path.realpath(backend.address))
+
+
+def _is_uwsgi_master() -> bool:
+    """Return whether this process will fork without Python's hooks."""
+    uwsgi = sys.modules["uwsgi"]  # which can also be a module of the application
+    return hasattr(uwsgi, "worker_id") and not uwsgi.worker_id() and not uwsgi.mule_id()
+
+
+def _close_before_fork() -> None:
+    must_wait = can_wait()
+    next(lock := _fork_lock.borrow())
+    pauses = [each.pool.pause(must_wait=must_wait) for each in _backends if not each.is_server]
+    _forking.loans = lock, pauses  # they end when they are freed, which no interrupt prevents
+
+
+@atexit.register
+def _close_at_exit() -> None:
+    """Let SQLite checkpoint and delete the WAL."""
+    for backend in _backends:
+        backend.pool.close()
+
+
+if hasattr(os, "register_at_fork"):
+    # A call can log, so the wait must come before `logging` locks itself for the fork. It does,
+    # because that module was imported first, and later hooks run first.
+    _resume = partial(setattr, _forking, "loans", None)
+    os.register_at_fork(before=_close_before_fork, after_in_parent=_resume, after_in_child=_resume)

@@ -3,11 +3,11 @@
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import closing
 from functools import partial
 lazy import concurrent.futures
 
 from leasekit.backends.base import Backend, Session
+from leasekit.backends.connection_pool import ConnectionPool, can_wait
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import retry_briefly
@@ -17,8 +17,8 @@ from leasekit.util.threads import start_with_signals_blocked
 class SharedSession:
     """Runs database calls for the work of one `hold` or queue worker.
 
-    A session belongs to the thread that opened it. Calls from other threads therefore take turns on
-    one background thread, which starts with the first such call and keeps its session open.
+    The thread that acquires the leases uses its own session. All others take turns on one
+    connection, which opens with the first such call.
 
     Attributes:
         owner_session: The session of the thread that acquires the leases, once it is open.
@@ -37,10 +37,10 @@ class SharedSession:
         self._outage = outage
         self._timeout_seconds = timeout_seconds
         self._changed = threading.Condition()  # protects the next three attributes
-        self._tasks: deque[Callable[[], None]] = deque()
+        self._tasks: deque[Callable[[], None]] = deque()  # including the one in progress
         self._thread: threading.Thread | None = None
         self._is_closed = False
-        self._session = LazySession(backend, timeout_seconds)  # the background thread's
+        self._pool = ConnectionPool(backend, 1, timeout_seconds)
 
     def call[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a session, and return its result. It must be safe to repeat."""
@@ -49,19 +49,14 @@ class SharedSession:
             with self._owner_lock:
                 if self.owner_session:
                     return self._retry_briefly(partial(operation, session))
-        if self._is_closed:  # a new thread could wait for a lock that an interrupted call holds
-            open_session = partial(self.backend.session, self._timeout_seconds)
-            with closing(self._retry_briefly(open_session)) as session:
-                return self._retry_briefly(partial(operation, session))
-        future = self.submit(operation)
-        if self._is_closed:  # nothing else would wait for the thread to close its session
-            self.close()
-        return future.result()
+        if self._tasks and can_wait():  # it must not overtake them
+            return self.submit(operation).result()
+        return self._borrow(operation)
 
     def submit[Result](
         self, operation: Callable[[Session], Result]
     ) -> concurrent.futures.Future[Result]:
-        """Like `call`, but always use the background thread, and do not wait."""
+        """Like `call`, but on a background thread, which makes the calls in order."""
         future: concurrent.futures.Future[Result] = concurrent.futures.Future()
         with self._changed:
             if self._thread is None:
@@ -73,29 +68,26 @@ class SharedSession:
         return future
 
     def close(self) -> None:
-        """Wait for the submitted calls, and stop the thread. A later `submit` restarts it."""
+        """Wait for the calls in progress. Each later call closes its connection again."""
         with self._owner_lock:
             self.owner_session = None
         with self._changed:
             self._is_closed = True
             self._changed.notify()
             thread = self._thread
-        if thread:
+        if thread and can_wait():
             thread.join()
+        self._pool.close()
 
     def _run(self) -> None:
-        while task := self._wait_for_task():
-            task()
-
-    def _wait_for_task(self) -> Callable[[], None] | None:
-        """Return the next task. Once closed and idle, close the session and return None."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._tasks or self._is_closed)
-            if self._tasks:
-                return self._tasks.popleft()
-            self._session.close()
-            self._thread = None
-            return None
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._tasks or self._is_closed)
+                if not self._tasks:
+                    self._thread = None
+                    return
+            self._tasks[0]()
+            self._tasks.popleft()
 
     def _resolve[Result](
         self, future: concurrent.futures.Future[Result], operation: Callable[[Session], Result]
@@ -103,7 +95,7 @@ class SharedSession:
         if not future.set_running_or_notify_cancel():
             return
         try:
-            result = self._retry_briefly(lambda: operation(self._open_session()))
+            result = self._borrow(operation)
         except BaseException as error:
             future.set_exception(error)
         else:
@@ -113,7 +105,12 @@ class SharedSession:
         observed = partial(self._outage.observe, operation) if self._outage else operation
         return retry_briefly(observed, self._timeout_seconds)
 
-    def _open_session(self) -> Session:
-        if not self._session.open().is_usable():  # the SQLite file was replaced
-            self._session.close()
-        return self._session.open()
+    def _borrow[Result](self, operation: Callable[[Session], Result]) -> Result:
+        def call(lent: LazySession) -> Result:
+            return self._retry_briefly(lambda: operation(lent.resume() or lent.open()))
+
+        try:
+            return self._pool.run(call)
+        finally:
+            if self._is_closed:
+                self._pool.close()

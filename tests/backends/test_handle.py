@@ -77,10 +77,6 @@ print(*range(20))
 """
 
 
-def count_pool_threads():
-    return sum(thread.name == "leasekit-pool" for thread in threading.enumerate())
-
-
 class HandleTest(HandleTestCase):
     def test_every_function_uses_the_handle_instead_of_the_environment(self):
         def use_all(prefix, db):
@@ -108,7 +104,7 @@ class HandleTest(HandleTestCase):
             call(add, "job", db=self.handle)
             self.assertRaises(JobConflict, call, add, "job", payload=1, db=self.handle)
             self.assertRaises(JobUnfinished, call, result, "job", db=self.handle)
-        self.assertEqual(sessions.call_count, 2)
+        self.assertEqual(sessions.call_count, 1)
 
     def test_threads_and_tasks_share_four_connections(self):
         async def add_from_tasks():
@@ -144,13 +140,8 @@ class HandleTest(HandleTestCase):
             self.handle.close()
         return len(calls)
 
-    def test_cancelled_tasks_do_not_end_the_handles_threads(self):
-        with mock.patch("threading.excepthook") as thread_died:
-            self.cancel_blocked_adds(4)
-        thread_died.assert_not_called()
-
     def test_cancelled_tasks_leave_no_backlog_of_calls(self):
-        threads = 4 + 32  # the handle's, and the most that asyncio's default executor has
+        threads = 32  # the most that asyncio's default executor has
         self.assertLessEqual(self.cancel_blocked_adds(100), threads)
 
     def test_reading_creates_nothing(self):
@@ -171,17 +162,6 @@ class HandleTest(HandleTestCase):
         ):
             self.assertRaises(SchemaTooNew, function, name, db=self.handle)
         self.assertEqual(self.names(), ["done"])
-
-    def test_threads_end_when_the_handle_is_closed_or_dropped(self):
-        with connect() as handle:
-            on_other_thread(add, "first", db=handle)
-            self.assertEqual(count_pool_threads(), 1)
-        self.assertEqual(count_pool_threads(), 0)
-        self.assertEqual(on_other_thread(add, "second", db=handle), 1)
-        del handle
-        if sysconfig.get_config_var("Py_GIL_DISABLED"):
-            gc.collect()  # until then, this build can keep an object that another thread created
-        self.wait_until(lambda: count_pool_threads() == 0)
 
     @slow
     @requires_posix
@@ -209,6 +189,15 @@ class FileTest(HandleTestCase):
         self.assertIn("jobs.db-wal", self.files())
         self.handle.close()
         self.assertEqual(self.files(), ["jobs.db"])
+
+    def test_any_thread_closes_the_file_by_closing_or_dropping_the_handle(self):
+        handles = [connect()]
+        for close in lambda: handles[0].close(), handles.clear:
+            add("job", db=handles[0])
+            on_other_thread(close)
+            if sysconfig.get_config_var("Py_GIL_DISABLED"):
+                gc.collect()  # until then, this build can keep an object of another thread
+            self.assertEqual(self.files(), ["jobs.db"])
 
     def test_reading_leaves_another_programs_database_alone(self):
         with closing(sqlite3.connect(self.db)) as connection:
@@ -251,8 +240,9 @@ class FileTest(HandleTestCase):
         sessions.side_effect = time_out
         with (
             mock.patch("leasekit.backends.pool.BUSY_TIMEOUT_SECONDS", 0.05),
+            connect() as handle,
             ThreadPoolExecutor(40) as threads,
         ):
-            calls = [threads.submit(add, str(n), db=self.handle) for n in range(40)]
+            calls = [threads.submit(add, str(n), db=handle) for n in range(40)]
         self.assertEqual({type(call.exception()) for call in calls}, {sqlite3.OperationalError})
         self.assertLess(sessions.call_count, 40)

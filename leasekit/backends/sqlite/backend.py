@@ -190,6 +190,10 @@ class SQLiteBackend:
         """Do nothing: a connection that stays open would create -wal and -shm files."""
         return nullcontext()
 
+    def detach(self) -> SQLiteBackend:
+        """Return this backend, because its sessions share no connection."""
+        return self
+
 
 class _SessionLeaseTable(LeaseTable):
     """A lease table that also runs the session's SQL on its connection.
@@ -234,7 +238,7 @@ class SQLiteSession:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
         self.leases = _SessionLeaseTable(backend.address, timeout_seconds)
-        self._thread_id = threading.get_ident()
+        self._thread_id: int | None = threading.get_ident()
         self._wal_path = f"{os.path.realpath(backend.address)}-wal"
         try:
             self.sink = FencedSink(self.leases)
@@ -331,10 +335,18 @@ class SQLiteSession:
 
     def is_usable(self) -> bool:
         """Return whether this thread owns the idle session, and the file was not replaced."""
-        with suppress(sqlite3.OperationalError):  # an outage, which the next write reports
+        try:
             if identify_file(self.backend.address) != self._file_id:
                 return False
+        except sqlite3.OperationalError:
+            pass  # an outage, which the next write reports
         return threading.get_ident() == self._thread_id and not self.leases.authorizer.in_block
+
+    def set_thread(self, thread_id: int | None) -> None:
+        """Give the session to another thread, or to none."""
+        self._thread_id = thread_id
+        if thread_id:  # a thread must not wait for a block that it has left open
+            self.leases._db._thread = thread_id
 
     def has_left_wal_behind(self) -> bool:
         """Return whether the file was removed or replaced, but its WAL is still in place."""

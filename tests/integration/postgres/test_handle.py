@@ -9,11 +9,13 @@ from unittest import mock
 import psycopg
 
 from leasekit import JobUnfinished, ServerError, add, add_many, connect, result, status
-from tests.backends import test_handle
+from leasekit.backends.urls import locate
+from tests.backends import test_handle, test_pool
 from tests.backends.support import on_other_thread, on_this_thread
 from tests.integration.support.backend import PostgresQueueTestCase
 from tests.testing import test_reset
 
+SERVER_PID = "SELECT pg_backend_pid()", {}
 # As uWSGI does, this forks without Python's hooks.
 RAW_FORK = """
 import ctypes, os, threading, leasekit
@@ -55,6 +57,26 @@ class HandleTest(test_handle.HandleTest, PostgresQueueTestCase):
         )
 
 
+class LendingTest(test_pool.LendingTest, PostgresQueueTestCase):
+    def test_connection_is_not_that_of_the_thread(self):
+        with locate(self.handle).keep_connected():
+            own = locate(self.handle).read(SERVER_PID).results
+            self.assertNotEqual(self.pooled.read(SERVER_PID).results, own)
+
+    def test_session_that_an_interrupt_has_dropped_does_not_keep_the_connection(self):
+        def drop_session(lent):
+            lent.backend().session(1)
+            raise KeyboardInterrupt
+
+        before = self.pooled.read(SERVER_PID).results
+        self.assertRaises(KeyboardInterrupt, self.pooled.pool.run, drop_session)
+        self.assertNotEqual(self.pooled.read(SERVER_PID).results, before)
+
+
+class SharedSessionTest(test_pool.SharedSessionTest, PostgresQueueTestCase):
+    pass
+
+
 class ResetTest(test_reset.ResetTest, PostgresQueueTestCase):
     pass
 
@@ -81,7 +103,7 @@ class ConnectionTest(PostgresQueueTestCase):
         with ThreadPoolExecutor(16) as threads:
             list(threads.map(serve_request, range(48)))
         self.assertLess(first, self.pids())
-        self.assertLessEqual(len(self.pids()), 5)
+        self.assertLessEqual(len(self.pids()), 4)
         self.handle.close()
         self.wait_until(lambda: not self.pids())
 

@@ -8,7 +8,7 @@ import sqlite3
 from contextlib import ExitStack, closing
 from unittest import mock
 
-from leasekit import LeasesError, add, add_many, connect, hold, sql
+from leasekit import LeasesError, add, add_many, hold, sql
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
 from leasekit.postgres import LeaseTable
@@ -111,8 +111,9 @@ class QueueTest(SweepTestCase):
         super().setUp()
         self.url = f"postgresql:///postgres?options=-csearch_path%3D{self.lease_schema}"
         self.enter_context(mock.patch("leasekit.backends.retry.POLL_SECONDS", 0))
-        self.handle = self.enter_context(connect(self.url))
-        add("first", db=self.handle)  # keeps this thread's connection open
+        # This keeps the thread's connection open, which all calls with the URL then share.
+        self.session = self.enter_context(closing(locate(self.url).session(TIMEOUT_SECONDS)))
+        add("first", db=self.url)
 
     def count_new_jobs(self):
         query = f"SELECT FROM {self.lease_schema}.leases_queue WHERE name LIKE '%/{self.number}'"
@@ -128,12 +129,12 @@ class QueueTest(SweepTestCase):
 
     def test_add_during_a_transaction_of_several_round_trips(self):
         def outer():
-            return add_many(dict.fromkeys([f"b/{self.number}", f"a/{self.number}"]), db=self.handle)
+            return add_many(dict.fromkeys([f"b/{self.number}", f"a/{self.number}"]), db=self.url)
 
         for outcomes in self.sweep(outer, self.add_inner):
             self.assertEqual((*outcomes[:2], self.count_new_jobs()), (2, 1, 3), outcomes)
         self.wait_for_connections(2)
-        self.handle.close()
+        self.session.close()
         self.wait_for_connections(0)
 
     def test_add_during_a_scan(self):
@@ -166,7 +167,7 @@ class QueueTest(SweepTestCase):
         self.enter_context(
             mock.patch.dict(os.environ, PGOPTIONS=f"-csearch_path={self.lease_schema}")
         )
-        for outcomes in self.sweep(lambda: add(f"outer/{self.number}", db=self.handle), inner):
+        for outcomes in self.sweep(lambda: add(f"outer/{self.number}", db=self.url), inner):
             self.assertEqual((*outcomes[:2], self.count_new_jobs()), (1, 1, 2), outcomes)
 
     def test_fence_during_a_fence_of_the_same_holder(self):

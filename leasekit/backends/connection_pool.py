@@ -1,0 +1,140 @@
+"""Lend a few connections to the threads of a process, for one call at a time."""
+
+import math
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Generator
+from functools import partial
+from itertools import chain
+from typing import Any, Final
+lazy import copy
+lazy import queue
+
+from leasekit.backends.base import Backend
+from leasekit.backends.lazy_session import LazySession
+from leasekit.backends.retry import is_transient
+from leasekit.util.threads import are_threads_greenlets
+from leases import raise_if_interrupt
+
+_borrowers: Final = set[tuple[int, int]]()  # their process and thread IDs
+
+
+def can_wait() -> bool:
+    """Return False in a signal handler or a finalizer that has interrupted a borrower.
+
+    It must wait for no `Lender`, because it could be waiting for the call that it has interrupted.
+    """
+    return (os.getpid(), threading.get_ident()) not in _borrowers
+
+
+class Lender[Item]:
+    """Has `size` items in each process, so a child never gets those of its parent."""
+
+    def __init__(self, create: Callable[[], Item], size: int) -> None:
+        self._idle: dict[int, list[Item]] = {}  # by process ID; the latest one is lent first
+        self._permits: dict[object, tuple[queue.SimpleQueue[None], threading.Lock]] = {}
+        self._create, self._size = create, size
+
+    def borrow(self, count: int = 1, *, must_wait: bool = False) -> Generator[list[Item]]:
+        """Yield `count` items once. Unless the caller `can_wait`, yield only those that are idle.
+
+        Closing or freeing the generator gives them back. They are taken and given back inside calls
+        to C, so no interrupt loses one.
+        """
+        borrower = pid, _ = os.getpid(), threading.get_ident()
+        process = pid, threading.get_ident  # which gevent replaces
+        permits, lock = self._permits.get(process) or self._stock(process)
+        is_outermost, idle = borrower not in _borrowers, self._idle[pid]
+        taken: list[None] = []
+        lent: list[Item] = []
+        taking = map(permits.get, [is_outermost or must_wait] * count)
+        giving_back = chain(map(idle.append, lent), map(permits.put, taken))
+        try:
+            _borrowers.add(borrower)
+            try:
+                if count > 1 and (is_outermost or must_wait):
+                    with lock:  # or two threads could each get a part
+                        taken.extend(taking)
+                taken.extend(taking)
+            except queue.Empty:
+                pass
+            lent.extend(map(list.pop, [idle] * len(taken)))
+            yield lent
+        finally:
+            try:
+                list(giving_back)
+            finally:
+                if is_outermost:
+                    _borrowers.discard(borrower)
+
+    def _stock(self, process: object) -> tuple[queue.SimpleQueue[None], threading.Lock]:
+        self._idle.setdefault(os.getpid(), [self._create() for _ in range(self._size)])
+        permits: Any = queue.Queue() if are_threads_greenlets() else queue.SimpleQueue()
+        for _ in range(self._size):
+            permits.put(None)
+        return self._permits.setdefault(process, (permits, threading.Lock()))
+
+
+class ConnectionPool(Lender[LazySession]):
+    """Runs calls on `size` connections, in the order of their arrival.
+
+    A caller that has waited for `patience` seconds when another one fails in an outage raises the
+    same error. If each waited out its own timeout, the last caller would wait for all of them.
+    """
+
+    def __init__(
+        self, backend: Backend, size: int, timeout_seconds: float, patience: float = math.inf
+    ) -> None:
+        super().__init__(partial(LazySession, backend, timeout_seconds), size)
+        self._patience = patience
+        self._outage: tuple[float, Exception] | None = None  # the latest call's, with its time
+
+    def run[Result](self, operation: Callable[[LazySession], Result]) -> Result:
+        """Call `operation` with a connection. A caller that cannot wait may get an extra one."""
+        loan, queued_at = self.borrow(), time.monotonic()
+        try:
+            lent = next(loan)
+            if (outage := self._outage) and outage[0] - queued_at >= self._patience:
+                raise copy.copy(outage[1])
+            connection = lent[0] if lent else self._create()
+            if connection.is_unfinished:  # another interrupt has kept it from closing
+                connection.close()
+            try:
+                connection.is_unfinished = True
+                result = operation(connection)
+                self._outage = None
+                connection.finish()
+                return result
+            except Exception as error:
+                raise_if_interrupt(error)
+                self._outage = (time.monotonic(), copy.copy(error)) if is_transient(error) else None
+                connection.finish()
+                raise
+            finally:
+                if connection.is_unfinished or not lent:
+                    connection.close()
+        finally:
+            loan.close()
+
+    def close(self) -> None:
+        """Wait for the calls in progress, and close the connections. A later call opens one."""
+        if self._idle:
+            self.pause().close()
+
+    def pause(self, *, must_wait: bool = False) -> Generator[object]:
+        """Like `close`, but lend no connection until the result is closed or freed."""
+        loan = self.borrow(self._size, must_wait=must_wait)
+        try:
+            for connection in next(loan):
+                connection.close()
+            return loan
+        except BaseException:
+            loan.close()
+            raise
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():  # at exit, any module can be gone
+            for connection in self._idle.get(os.getpid(), ()):
+                connection.close()
