@@ -136,7 +136,7 @@ class Transaction(Protocol):
 
 
 class Session(Protocol):
-    """One thread's connection to a database."""
+    """A connection to a database, which one thread uses at a time."""
 
     busy_timeout_seconds: float  # how long each call waits for locks
 

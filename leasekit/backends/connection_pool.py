@@ -2,7 +2,6 @@
 
 import math
 import os
-import sys
 import threading
 import time
 from collections.abc import Callable, Generator
@@ -133,8 +132,3 @@ class ConnectionPool(Lender[LazySession]):
         except BaseException:
             loan.close()
             raise
-
-    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if not is_finalizing():  # at exit, any module can be gone
-            for connection in self._idle.get(os.getpid(), ()):
-                connection.close()

@@ -11,7 +11,7 @@ from leasekit.backends.base import Backend, Session
 from leasekit.backends.sqlite.backend import SQLiteSession
 from leases import FILE_REPLACED, suppress_errors
 
-_instances: Final[WeakSet[LazySession]] = WeakSet()
+_opened: Final[WeakSet[LazySession]] = WeakSet()
 
 
 class LazySession:
@@ -27,7 +27,6 @@ class LazySession:
         self._backend = backend
         self._timeouts = timeout_seconds, max_connect_seconds
         self._detached = backend.detach()  # which adapts to its server, even across `close`
-        _instances.add(self)
 
     def backend(self) -> Backend:
         """Return the backend that reads through this session's connection to a server."""
@@ -38,7 +37,9 @@ class LazySession:
 
     def open(self) -> Session:
         """Return the session, and open it first if necessary."""
-        self._session = self._session or self.backend().session(*self._timeouts)
+        if self._session is None:
+            _opened.add(self)
+            self._session = self.backend().session(*self._timeouts)
         return self._session
 
     def resume(self) -> Session | None:
@@ -48,7 +49,7 @@ class LazySession:
             if self._session.is_usable():
                 return self._session
         # Opening another file beside the WAL of the old one would copy the old pages into it.
-        for session in [each._session for each in _instances if each._backend is self._backend]:
+        for session in [each._session for each in _opened if each._backend is self._backend]:
             if isinstance(session, SQLiteSession) and session.has_left_wal_behind():
                 address = self._backend.address
                 raise sqlite3.OperationalError(f"{FILE_REPLACED} (database: {address})")

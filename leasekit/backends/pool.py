@@ -10,10 +10,10 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import AbstractContextManager, closing, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any, Final
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Snapshot
 from leasekit.backends.connection_pool import ConnectionPool, Lender, can_wait
@@ -78,12 +78,13 @@ class PooledBackend:
     """A `Backend` that keeps the connections of another one open."""
 
     is_pooled = True
+    keep_connected = staticmethod(nullcontext)  # the connections stay open anyway
 
     def __init__(self, plain: Backend) -> None:
         self._plain = plain
         self.pool = ConnectionPool(plain, POOL_SIZE, BUSY_TIMEOUT_SECONDS, BUSY_TIMEOUT_SECONDS)
-        with closing(_fork_lock.borrow()) as loan:
-            next(loan)
+        finalize(self, self.pool.close).atexit = False  # see `_close_at_exit`
+        for _ in _fork_lock.borrow():
             _backends.add(self)
 
     def __getattr__(self, name: str) -> Any:
@@ -97,19 +98,35 @@ class PooledBackend:
 
     def call[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a kept session."""
-        return self._run(partial(_call, operation))
+
+        def call(connection: LazySession) -> Result:
+            session = connection.resume() or retry_briefly(connection.open)
+            try:
+                return operation(session)
+            except ServerError as error:
+                if not is_transient(error):  # if tables were dropped, a new session creates them
+                    connection.close()
+                raise
+
+        return self._run(call)
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""
-        return self._run(partial(_read, queries))
+
+        def read(connection: LazySession) -> Snapshot:
+            session = connection.resume()
+            if session is None and not self.is_server and self._can_open_file():
+                with suppress(PermissionError):  # this user can only read
+                    session = connection.open()
+            if isinstance(session, SQLiteSession) and len(queries) == 1:
+                return session.read_one(*queries[0])
+            return connection.backend().read(*queries)
+
+        return self._run(read)
 
     def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
         """Like `read`, for queries that can take long or have any number of rows."""
         return self._run(lambda connection: connection.backend().scan(*queries))
-
-    def keep_connected(self) -> AbstractContextManager[object]:
-        """Do nothing, because the connections stay open anyway."""
-        return nullcontext()
 
     def _run[Result](self, operation: Callable[[LazySession], Result]) -> Result:
         try:
@@ -118,33 +135,10 @@ class PooledBackend:
             if "uwsgi" in sys.modules and not self.is_server and _is_uwsgi_master():
                 self.pool.close()
 
-
-def _call[Result](operation: Callable[[Session], Result], connection: LazySession) -> Result:
-    session = connection.resume() or retry_briefly(connection.open)
-    try:
-        return operation(session)
-    except ServerError as error:
-        if not is_transient(error):  # if tables were dropped, a new session creates them
-            connection.close()
-        raise
-
-
-def _read(queries: tuple[Query, ...], connection: LazySession) -> Snapshot:
-    session = connection.resume()
-    if session is None and _can_open_file(connection.backend()):
-        with suppress(PermissionError):  # this user can only read
-            session = connection.open()
-    if isinstance(session, SQLiteSession) and len(queries) == 1:
-        return session.read_one(*queries[0])
-    return connection.backend().read(*queries)
-
-
-def _can_open_file(backend: Backend) -> bool:
-    """Return whether a session on SQLite would create nothing, and would not be refused."""
-    if backend.is_server or not backend.exists():
-        return False
-    has_tables = len(backend.read(LIST_OWN_TABLES).results[0]) == 2
-    return has_tables and not describe_shared_mount(os.path.realpath(backend.address))
+    def _can_open_file(self) -> bool:
+        """Return whether a session on SQLite would create nothing, and would not be refused."""
+        has_tables = self.exists() and len(self._plain.read(LIST_OWN_TABLES).results[0]) == 2
+        return has_tables and not describe_shared_mount(os.path.realpath(self.address))
 
 
 def _is_uwsgi_master() -> bool:
@@ -156,8 +150,9 @@ def _is_uwsgi_master() -> bool:
 def _close_before_fork() -> None:
     must_wait = can_wait()
     next(lock := _fork_lock.borrow())
-    pauses = [each.pool.pause(must_wait=must_wait) for each in _backends if not each.is_server]
-    _forking.loans = lock, pauses  # they end when they are freed, which no interrupt prevents
+    files = [each for each in _backends if not each.is_server]
+    # The loans end when they are freed, which no interrupt prevents.
+    _forking.loans = files, lock, [each.pool.pause(must_wait=must_wait) for each in files]
 
 
 @atexit.register
