@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any, Final
-from weakref import WeakSet, finalize
+from weakref import WeakSet
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Query, Session, Snapshot
 from leasekit.backends.connection_pool import ConnectionPool, Lender, can_wait
@@ -83,7 +83,6 @@ class PooledBackend:
     def __init__(self, plain: Backend) -> None:
         self._plain = plain
         self.pool = ConnectionPool(plain, POOL_SIZE, BUSY_TIMEOUT_SECONDS, BUSY_TIMEOUT_SECONDS)
-        finalize(self, self.pool.close).atexit = False  # see `_close_at_exit`
         for _ in _fork_lock.borrow():
             _backends.add(self)
 
@@ -150,9 +149,8 @@ def _is_uwsgi_master() -> bool:
 def _close_before_fork() -> None:
     must_wait = can_wait()
     next(lock := _fork_lock.borrow())
-    files = [each for each in _backends if not each.is_server]
-    # The loans end when they are freed, which no interrupt prevents.
-    _forking.loans = files, lock, [each.pool.pause(must_wait=must_wait) for each in files]
+    pauses = [each.pool.pause(must_wait=must_wait) for each in _backends if not each.is_server]
+    _forking.loans = lock, pauses  # they end when they are freed, which no interrupt prevents
 
 
 @atexit.register

@@ -3,6 +3,8 @@
 python3 -m unittest tests.integration.postgres.test_handle
 """
 
+import gc
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -105,6 +107,17 @@ class ConnectionTest(PostgresQueueTestCase):
         self.assertLess(first, self.pids())
         self.assertLessEqual(len(self.pids()), 4)
         self.handle.close()
+        self.wait_until(lambda: not self.pids())
+
+    def test_connection_closes_when_the_handle_is_dropped(self):
+        handles = [connect(f"{self.url}&application_name={self.schema}")]
+        on_other_thread(add, "job", db=handles[0])
+        self.assertTrue(self.pids())
+        with warnings.catch_warnings(record=True, action="always") as caught:
+            handles.append(handles)
+            del handles
+            gc.collect()
+        self.assertEqual(caught, [])
         self.wait_until(lambda: not self.pids())
 
     def test_connection_that_the_server_closed_is_replaced(self):
