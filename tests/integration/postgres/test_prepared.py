@@ -13,7 +13,7 @@ import psycopg
 
 from leasekit import Unfit, add, add_many, connect, coroutines, history, result
 from leasekit.backends.postgres.prepared import MIN_USES
-from leasekit.backends.urls import locate
+from leasekit.backends.urls import locate, locate_pooled
 from tests.integration.support.backend import PostgresQueueTestCase
 from tests.integration.support.postgres import server
 from tests.support.queues import JSON_VALUES, echo
@@ -29,13 +29,14 @@ SELECT i::text, 'done', 0 FROM generate_series(1, 50000) i
 
 class PreparedTest(PostgresQueueTestCase):
     def run_jobs(self, db):
-        """Add, run and read each job, and return how many statements the session has prepared."""
-        with connect(db) as handle:
+        """Add, run and read each job, and return how many statements have been prepared."""
+        with connect(db) as handle, locate(handle).keep_connected():  # for the worker's connection
             for name, payload in JOBS.items():
                 add(name, payload=payload, db=handle)
             self.assertEqual(self.work(echo, db=handle, attempts=1), [])
             self.assertEqual(repr({name: result(name, db=handle) for name in JOBS}), repr(JOBS))
-            return locate(db).read(COUNT_PREPARED).results[0][0][0]
+            backends = locate(handle), locate_pooled(handle)
+            return sum(each.read(COUNT_PREPARED).results[0][0][0] for each in backends)
 
     def test_prepared_statements_store_every_kind_of_value(self):
         self.assertGreater(self.run_jobs(self.url), 5)
@@ -82,7 +83,7 @@ class PreparedTest(PostgresQueueTestCase):
             for number in range(2 * MIN_USES):
                 add(str(number), payload="x" * 500_000, db=handle)
             longest = "SELECT max(length(statement)) FROM pg_prepared_statements", {}
-            self.assertLess(locate().read(longest).results[0][0][0], 100_000)
+            self.assertLess(locate_pooled(handle).read(longest).results[0][0][0], 100_000)
 
     def test_nul_is_refused_instead_of_cutting_a_value_short(self):
         session = self.session()
