@@ -98,7 +98,7 @@ class ConnectionPool(Lender[LazySession]):
             if (outage := self._outage) and outage[0] - queued_at >= self._patience:
                 raise copy.copy(outage[1])
             connection = lent[0] if lent else self._create()
-            if connection.is_unfinished:  # another interrupt has kept it from closing
+            if connection.is_unfinished:  # it is closed, unless another interrupt prevented that
                 connection.close()
             try:
                 connection.is_unfinished = True

@@ -92,14 +92,11 @@ class SharedSession:
     def _resolve[Result](
         self, future: concurrent.futures.Future[Result], operation: Callable[[Session], Result]
     ) -> None:
-        if not future.set_running_or_notify_cancel():
-            return
-        try:
-            result = self._borrow(operation)
-        except BaseException as error:
-            future.set_exception(error)
-        else:
-            future.set_result(result)
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(self._borrow(operation))
+            except BaseException as error:
+                future.set_exception(error)
 
     def _retry_briefly[Result](self, operation: Callable[[], Result]) -> Result:
         observed = partial(self._outage.observe, operation) if self._outage else operation

@@ -44,6 +44,8 @@ def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgument = N
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     poller = ResultPoller(name, wait, db)
+    if poller.backend.is_pooled and poller.poll() is None:
+        return poller.value
     with poller.backend.keep_connected():
         while (delay := poller.poll()) is not None:
             time.sleep(delay)
@@ -59,8 +61,7 @@ class ResultPoller:
         check_name("name", name)
         self.backend = locate_pooled(db)
         self._name = name
-        self._retry = RetryPolicy(wait_seconds(wait))
-        self._busy_retry = RetryPolicy(BUSY_TIMEOUT_SECONDS)
+        self._retry = RetryPolicy(wait if type(wait) is float and wait >= 0 else wait_seconds(wait))
         self._expects_queue = self.backend.is_pooled
 
     def poll(self) -> float | None:
@@ -73,8 +74,9 @@ class ResultPoller:
                 raise
         except Exception as error:
             # Like `retry_briefly`, but without sleeping on a thread that other calls share.
-            if isinstance(error, ServerBusy) and not self._busy_retry.has_expired():
-                return self._busy_retry.next_delay()
+            busy_seconds = BUSY_TIMEOUT_SECONDS - self._retry.seconds_waited()
+            if isinstance(error, ServerBusy) and busy_seconds > 0:
+                return min(POLL_SECONDS, busy_seconds)
             if not self._retry.should_retry(error):
                 raise
         waited = self._retry.seconds_waited()

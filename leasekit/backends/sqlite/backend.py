@@ -335,9 +335,11 @@ class SQLiteSession:
 
     def is_usable(self) -> bool:
         """Return whether this thread owns the idle session, and the file was not replaced."""
-        with suppress(sqlite3.OperationalError):  # an outage, which the next write reports
+        try:
             if identify_file(self.backend.address) != self._file_id:
                 return False
+        except sqlite3.OperationalError:
+            pass  # an outage, which the next write reports
         return threading.get_ident() == self._thread_id and not self.leases.authorizer.in_block
 
     def set_thread(self, thread_id: int | None) -> None:
