@@ -105,7 +105,6 @@ class ConnectionPool(Lender[LazySession]):
                 result = operation(connection)
                 self._outage = None
                 connection.finish()
-                return result
             except Exception as error:
                 raise_if_interrupt(error)
                 self._outage = (time.monotonic(), copy.copy(error)) if is_transient(error) else None
@@ -114,6 +113,8 @@ class ConnectionPool(Lender[LazySession]):
             finally:
                 if connection.is_unfinished or not lent:
                     connection.close()
+            next(loan, None)  # which is faster than closing it
+            return result
         finally:
             loan.close()
 

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import os
 import sqlite3
+import sys
 import sysconfig
 import threading
 import time
@@ -198,6 +199,14 @@ class FileTest(HandleTestCase):
             if sysconfig.get_config_var("Py_GIL_DISABLED"):
                 gc.collect()  # until then, this build can keep an object of another thread
             self.assertEqual(self.files(), ["jobs.db"])
+
+    def test_only_the_master_of_uwsgi_closes_the_file_after_each_call(self):
+        add()  # imports its modules, which the patch would otherwise remove
+        for worker_id in 0, 1:
+            uwsgi = mock.Mock(**{"worker_id.return_value": worker_id, "mule_id.return_value": 0})
+            with mock.patch.dict(sys.modules, uwsgi=uwsgi):
+                add("job", db=self.handle)
+            self.assertEqual("jobs.db-wal" in self.files(), bool(worker_id))
 
     def test_reading_leaves_another_programs_database_alone(self):
         with closing(sqlite3.connect(self.db)) as connection:
