@@ -36,9 +36,10 @@ class Lender[Item]:
         self._permits: dict[object, tuple[queue.SimpleQueue[None], threading.Lock]] = {}
         self._create, self._size = create, size
 
-    def borrow(self, count: int = 1, *, must_wait: bool = False) -> Generator[list[Item]]:
-        """Yield `count` items once. Unless the caller `can_wait`, yield only those that are idle.
+    def borrow(self, count: int = 1, *, waits: bool | None = None) -> Generator[list[Item]]:
+        """Yield `count` items once, or only those that are idle unless it `waits`.
 
+        By default, it waits if the caller `can_wait`. The caller can replace an item in the list.
         Closing or freeing the generator gives them back. They are taken and given back inside calls
         to C, so no interrupt loses one.
         """
@@ -48,12 +49,13 @@ class Lender[Item]:
         is_outermost, idle = borrower not in _borrowers, self._idle[pid]
         taken: list[None] = []
         lent: list[Item] = []
-        taking = map(permits.get, [is_outermost or must_wait] * count)
+        waits = is_outermost if waits is None else waits
+        taking = map(permits.get, [waits] * count)
         giving_back = chain(map(idle.append, lent), map(permits.put, taken))
         try:
             _borrowers.add(borrower)
             try:
-                if count > 1 and (is_outermost or must_wait):
+                if count > 1 and waits:
                     with lock:  # or two threads could each get a part
                         taken.extend(taking)
                 taken.extend(taking)
@@ -89,6 +91,7 @@ class ConnectionPool(Lender[LazySession]):
         super().__init__(partial(LazySession, backend, timeout_seconds), size)
         self._patience = patience
         self._outage: tuple[float, Exception] | None = None  # the latest call's, with its time
+        self._taken_out: LazySession | None = None
 
     def run[Result](self, operation: Callable[[LazySession], Result]) -> Result:
         """Call `operation` with a connection. A caller that cannot wait may get an extra one."""
@@ -118,6 +121,28 @@ class ConnectionPool(Lender[LazySession]):
         finally:
             loan.close()
 
+    def take_out(self) -> LazySession | None:
+        """Remove an idle connection that is open, for a hold. Nothing waits for its return.
+
+        Only one is out at a time, because the other holds of a thread can share a connection.
+        """
+        for lent in self.borrow(waits=False):
+            if lent and lent[0].is_open() and self._taken_out is None:
+                self._taken_out, lent[0] = lent[0], self._create()
+                return self._taken_out
+        return None
+
+    def put_back(self, connection: LazySession, *, is_sound: bool) -> None:
+        """Return the result of `take_out`. Close it if the pool is full or has been closed."""
+        for lent in self.borrow(self._size, waits=False):
+            if self._taken_out is connection:
+                self._taken_out = None
+                lent.sort(key=LazySession.is_open)
+                if is_sound and lent and not lent[0].is_open():
+                    connection.finish()
+                    lent[:], connection = [*lent[1:], connection], lent[0]
+        connection.close()
+
     def close(self) -> None:
         """Wait for the calls in progress, and close the connections. A later call opens one."""
         if self._idle:
@@ -125,10 +150,11 @@ class ConnectionPool(Lender[LazySession]):
 
     def pause(self, *, must_wait: bool = False) -> Generator[object]:
         """Like `close`, but lend no connection until the result is closed or freed."""
-        loan = self.borrow(self._size, must_wait=must_wait)
+        loan = self.borrow(self._size, waits=must_wait or None)
         try:
             for connection in next(loan):
                 connection.close()
+            self._taken_out = None  # so that `put_back` closes it
             return loan
         except BaseException:
             loan.close()

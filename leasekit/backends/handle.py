@@ -4,6 +4,7 @@ import os
 from abc import ABC, abstractmethod
 
 from leasekit.backends.base import Backend
+lazy from leasekit.backends.connection_pool import ConnectionPool
 
 
 class Database(ABC):
@@ -15,6 +16,7 @@ class Database(ABC):
 
     _backend: Backend  # for holds and workers
     _pool: Backend  # for short calls
+    _connections: ConnectionPool  # those of `_pool`
 
     @abstractmethod
     def close(self) -> None:

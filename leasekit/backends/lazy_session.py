@@ -42,6 +42,10 @@ class LazySession:
             self._session = self.backend().session(*self._timeouts)
         return self._session
 
+    def is_open(self) -> bool:
+        """Return whether it has a session whose latest call was not interrupted."""
+        return self._session is not None and not self.is_unfinished
+
     def resume(self) -> Session | None:
         """Give any open session to the calling thread, unless its SQLite file was replaced."""
         if self._session:

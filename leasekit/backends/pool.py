@@ -42,9 +42,9 @@ def connect(db: DatabaseArgument = None) -> Database:
 
     The handle connects on first use, so it can be created when a module is imported. Threads and
     asyncio tasks can share it, and take turns on at most four connections. It replaces any that
-    the server has closed. A hold or a worker that receives the handle opens its own connections,
-    and so does a process that inherits or unpickles it. A pickled handle includes any password in
-    the URL.
+    the server has closed. One hold at a time can take an idle connection for its block. Other
+    holds and workers open their own, and so does a process that inherits or unpickles the handle.
+    A pickled handle includes any password in the URL.
 
     Args:
         db: Database path or URL. Defaults to the current value of the `LEASES_DB` environment
@@ -64,9 +64,10 @@ class _PooledDatabase(Database):
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._pool = PooledBackend(backend)
+        self._connections = self._pool.pool
 
     def close(self) -> None:
-        self._pool.pool.close()
+        self._connections.close()
 
     def __reduce__(self) -> tuple[Callable[..., Database], tuple[object]]:
         if address := self._backend.full_address():

@@ -8,18 +8,18 @@ import threading
 import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from importlib.util import find_spec
 from unittest import mock
 
-from leasekit import JobNotFound, add, result
+from leasekit import Done, JobNotFound, add, hold, result
 from leasekit.backends.connection_pool import ConnectionPool, can_wait
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.pool import POOL_SIZE
 from leasekit.backends.shared_session import SharedSession
 from leasekit.backends.urls import locate, locate_pooled
 from tests.backends.support import HandleTestCase, on_other_thread
-from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.inner_calls import call_at_each_point
 from tests.support.interrupts import Timeout, time_out_at_each_point, time_out_by_signal
 from tests.support.slow import slow
@@ -296,6 +296,48 @@ class LendingTest(PoolTestCase):
     def test_greenlets_wait_for_a_connection_without_blocking_each_other(self):
         for patches_queue in True, False:
             self.check_program(GREENLETS.format(patches_queue=patches_queue))
+
+
+class HoldTest(PoolTestCase):
+    def setUp(self):
+        super().setUp()
+        self.kept = self.pooled.call(identity)
+
+    def hold(self, name="name", **options):
+        return hold(name, db=self.handle, **options)
+
+    def session_of(self, held):
+        return held._gate.session.owner_session
+
+    def test_hold_takes_an_idle_connection_and_returns_it(self):
+        with self.hold(once=True) as held:
+            self.assertIs(self.session_of(held), self.kept)
+            with self.lending(self.pooled.call, POOL_SIZE - 1) as sessions:
+                self.assertNotIn(self.kept, sessions)
+            with self.hold("other") as other:
+                self.assertNotIn(self.session_of(other), [self.kept, *sessions])
+        self.assertFalse(self.kept.is_usable())
+        self.assertRaises(Done, run_empty_block, self.hold())
+        self.assertIs(self.pooled.call(identity), self.kept)
+
+    def test_hold_opens_its_own_connection_if_none_is_idle_or_its_ttl_is_short(self):
+        with self.lending(self.pooled.call, POOL_SIZE) as sessions, self.hold() as held:
+            self.assertNotIn(self.session_of(held), sessions)
+        with self.hold(ttl=1) as held:
+            self.assertEqual(self.session_of(held).busy_timeout_seconds, 0.5)
+
+    def assert_is_closed_after(self, end_block):
+        with mock.patch.object(self.kept, "close", wraps=self.kept.close) as close:
+            with suppress(KeyboardInterrupt), self.hold():
+                end_block()
+        close.assert_called_once()
+        self.assertIsNot(self.pooled.call(identity), self.kept)
+
+    def test_connection_is_closed_if_the_handle_was_closed_meanwhile(self):
+        self.assert_is_closed_after(self.handle.close)
+
+    def test_connection_is_closed_after_an_interrupt(self):
+        self.assert_is_closed_after(mock.Mock(side_effect=KeyboardInterrupt))
 
 
 class FileTest(PoolTestCase):

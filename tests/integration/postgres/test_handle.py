@@ -75,6 +75,10 @@ class LendingTest(test_pool.LendingTest, PostgresQueueTestCase):
         self.assertNotEqual(self.pooled.read(SERVER_PID).results, before)
 
 
+class HoldTest(test_pool.HoldTest, PostgresQueueTestCase):
+    pass
+
+
 class SharedSessionTest(test_pool.SharedSessionTest, PostgresQueueTestCase):
     pass
 

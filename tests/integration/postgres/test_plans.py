@@ -79,6 +79,13 @@ class PlanTest(PostgresMixin, HoldTestCase):
                 self.assertGreater(max(reads.values()), 0)
                 self.assertEqual({name: n for name, n in reads.items() if n > 0.9 * PILE}, {})
 
+    def test_batches_do_not_read_a_small_queue_whole(self):
+        self.execute(ADD_OPEN, prefix="open/", count=(count := 1000))
+        self.analyze()
+        before = self.count_reads()["leases_queue"]
+        self.run_batches()
+        self.assertLess(self.count_reads()["leases_queue"] - before, count)
+
     def poll(self):
         with closing(JobStore(locate().session(5))) as store:
             for queues in ["default"], ["empty"], ["empty", "default", "other"]:
