@@ -125,7 +125,11 @@ def _result(db: leasekit.Database) -> Iterator[Call]:
 
 
 def _with_handle(case: Callable[[leasekit.Database], AbstractContextManager[Call]]) -> Case:
-    return lambda address: case(_handle(address))
+    def start(address: str) -> AbstractContextManager[Call]:
+        leasekit.add(db=(handle := _handle(address)))  # which connects it
+        return case(handle)
+
+    return start
 
 
 CASES: Final[dict[str, Case]] = {

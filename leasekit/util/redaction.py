@@ -19,7 +19,8 @@ In a message, `***` replaces these:
 import itertools
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final
 lazy import urllib.parse
 
@@ -175,12 +176,22 @@ def redact_message(text: str) -> str:
     return text
 
 
-def _list_environment_secrets() -> Iterator[str]:
-    """Read them each time, because a program can load its settings late."""
-    for name in os.environ:
-        value = os.environ.get(name, "").strip() if name.lower().endswith(SECRET_VARIABLES) else ""
-        if len(value) >= MIN_VARIABLE_LENGTH:
-            yield from (value, repr(value)[1:-1], urllib.parse.quote(os.fsencode(value), safe=""))
+def _list_environment_secrets() -> list[str]:
+    """Notice every change, because a program can load its settings late."""
+    # Decoding each variable would take a quarter of an effect's time.
+    return _find_secrets(tuple(getattr(os.environ, "_data", os.environ).items()))
+
+
+@lru_cache(maxsize=1)
+def _find_secrets(_environment: object) -> list[str]:
+    names = [name for name in os.environ if name.lower().endswith(SECRET_VARIABLES)]
+    values = [os.environ.get(name, "").strip() for name in names]
+    return [
+        form
+        for value in values
+        if len(value) >= MIN_VARIABLE_LENGTH
+        for form in (value, repr(value)[1:-1], urllib.parse.quote(os.fsencode(value), safe=""))
+    ]
 
 
 # ---- Secrets that this process has seen, which a message can quote in any words

@@ -238,7 +238,8 @@ def update_step(
             transaction.execute(step_sql.SAVE_EFFECT, {**parameters, **to_parameters(changed)})
         return new.effect, events
 
-    queries = [(template, parameters) for template in (*step_sql.LOCK_NAME, step_sql.GET_STEP)]
+    locks = step_sql.LOCK_NAME if session.backend.is_server else ()  # SQLite locks everything
+    queries = [(template, parameters) for template in (*locks, step_sql.GET_STEP)]
     effect, events = transact(session, queries, apply)
     for event in events:
         log_event(event)
