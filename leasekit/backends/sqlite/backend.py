@@ -210,18 +210,11 @@ class _SessionLeaseTable(LeaseTable):
 
     def __init__(self, path: str, timeout_seconds: float) -> None:
         super().__init__(path, timeout=timeout_seconds)
-        self.real_path = self._db._real_path
         self.query = self._db.query
-        self.execute = self._db.execute
-        self.sync_earlier_commits = self._db.sync_earlier_commits
         self.idle_checkpoint = IdleCheckpoint(self._db)
 
-    def is_in_transaction(self) -> bool:
-        """Return whether a call that has begun a transaction is still running."""
-        return self._db.in_trusted_transaction
-
-    def transaction(self, queries: Sequence[Query]) -> AbstractContextManager[SQLiteTransaction]:
-        """Implement `Session.transaction`."""
+    def transaction(self, *queries: Query) -> AbstractContextManager[SQLiteTransaction]:
+        """Take the database's write lock and run `queries`. Commit when the block ends."""
         return self._db.trusted_transaction(partial(SQLiteTransaction, self._db, queries))
 
     def empty_wal(self) -> None:
@@ -233,7 +226,7 @@ class _SessionLeaseTable(LeaseTable):
         try:
             self.query("PRAGMA journal_size_limit = 0")
             self._db._checkpoint(durable=True)
-            with self.transaction([("PRAGMA user_version", {})]) as transaction:
+            with self.transaction(("PRAGMA user_version", {})) as transaction:
                 (((version,),),) = transaction.results
                 transaction.execute(f"PRAGMA user_version = {version}", {})
         finally:
@@ -247,9 +240,10 @@ class SQLiteSession:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
         self.leases = _SessionLeaseTable(backend.address, timeout_seconds)
+        self._db = self.leases._db
         self._thread_id: int | None = threading.get_ident()
-        self._wal_path = f"{self.leases.real_path}-wal"
-        self._announcements = Announcements(self.leases.real_path)
+        self._wal_path = f"{self._db._real_path}-wal"
+        self._announcements = Announcements(self._db._real_path)
         try:
             self.sink = FencedSink(self.leases)
             self._file_id = identify_file(backend.address)
@@ -267,7 +261,7 @@ class SQLiteSession:
     def read_replicated(self, query: Query) -> Snapshot:
         """Run a query, and sync any commit of a killed writer that it may have read."""
         snapshot = self.read(query)
-        self.leases.sync_earlier_commits()
+        self._db.sync_earlier_commits()
         return snapshot
 
     def read_one(self, template: str, parameters: Parameters) -> Snapshot:
@@ -300,25 +294,26 @@ class SQLiteSession:
     def _write(self, template: str, parameters: Parameters, *, durable: bool) -> bool:
         statement, keys = _with_positions(template)
         values = {**parameters, "now": clock()}
-        return self.leases.execute(statement, *map(values.__getitem__, keys), durable=durable)
+        return self._db.execute(statement, *map(values.__getitem__, keys), durable=durable)
 
     def check_standbys(self) -> None:
         """Do nothing, because SQLite has none."""
 
     def transaction(self, *queries: Query) -> AbstractContextManager[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
-        return self.leases.transaction(queries)
+        return self.leases.transaction(*queries)
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction, which locks every table."""
         is_one_job = change.numbered_insert and len(change.names) == 1
-        counts = [1] if is_one_job and self._insert_one(change) else self._execute_each(change)
+        is_added = is_one_job and self._write(*change.to_single_query(), durable=True)
+        counts = [1] if is_added else self._execute_each(change)
         if change.announcement and counts[0]:
             self.announce()
         return counts
 
     def _execute_each(self, change: BulkChange) -> list[int]:
-        with self.leases.transaction(()) as transaction:
+        with self.leases.transaction() as transaction:
             shared = {**change.parameters, "now": transaction.now}
 
             def for_each_name() -> Iterator[Parameters]:
@@ -338,10 +333,6 @@ class SQLiteSession:
                 )
             return counts
 
-    def _insert_one(self, change: BulkChange) -> bool:
-        """Add one job with a single statement. Skip an existing one."""
-        return self._write(*change.to_single_query(), durable=True)
-
     def erase_deleted_rows(self) -> None:
         """Empty the WAL. A reader of an earlier snapshot prevents that, so wait briefly."""
         for delay in ERASE_DELAYS_SECONDS if identify_file(self._wal_path) else ():
@@ -358,13 +349,13 @@ class SQLiteSession:
                 return False
         except sqlite3.OperationalError:
             pass  # an outage, which the next write reports
-        return threading.get_ident() == self._thread_id and not self.leases.is_in_transaction()
+        return threading.get_ident() == self._thread_id and not self._db.in_trusted_transaction
 
     def set_thread(self, thread_id: int | None) -> None:
         """Give the session to another thread, or to none."""
         self._thread_id = thread_id
         if thread_id:  # a thread must not wait for a block that it has left open
-            self.leases._db._thread = thread_id
+            self._db._thread = thread_id
 
     def has_left_wal_behind(self) -> bool:
         """Return whether the file was removed or replaced, but its WAL is still in place."""

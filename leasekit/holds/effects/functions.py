@@ -107,9 +107,8 @@ def _is_coroutine_function(function: UserFunction) -> bool:
     """Also recognize an object with `async def __call__`."""
     while isinstance(function, partial):
         function = function.func
-    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
-        type(function).__call__
-    )
+    candidates = [function] if inspect.isfunction(function) else [function, type(function).__call__]
+    return any(map(inspect.iscoroutinefunction, candidates))
 
 
 class FunctionCall(StepCall):

@@ -176,8 +176,6 @@ class AsyncExecutor:
         attempt.start_timer()
         self._running.add(attempt)
         self._submitted.append(attempt)
-        if attempt.claimed.staging_dir:  # setting up the next job's output can take long
-            self.start_batch()
 
     def start_batch(self) -> None:
         """Wake the loop once, or the two threads would pass the GIL back and forth for each job."""
@@ -192,9 +190,7 @@ class AsyncExecutor:
         if self._loop.is_closed():
             self._worker.stop()
 
-    def wait_while_idle(self, timeout_seconds: float, announcer: int) -> None:
-        """Like `wait`."""
-        self.wait(timeout_seconds, announcer)
+    wait_while_idle = wait
 
     def detach(self, attempt: Attempt) -> bool:
         """Stop waiting for a task that ignores its cancellation, unless the loop is blocked."""

@@ -114,8 +114,7 @@ class Attempt:
         self.calls = self._gate.calls
         self.calls.stop_at = lambda: worker.stop_at
         self._user_code = UserCodeRun(self.name, self._gate, self.stop, settings.limit_seconds)
-        needs_cleanup = settings.output_pattern or settings.limit_seconds is not None
-        self._cleanup = ExitStack() if needs_cleanup else None  # of the file and the timer
+        self._cleanup = ExitStack()  # of the output file and the timer
 
     # ---- Starting
 
@@ -138,8 +137,7 @@ class Attempt:
 
     def start_timer(self) -> None:
         """Call `time_out` on another thread when `limit` passes."""
-        if self._cleanup:
-            self._user_code.call_at_limit(self._worker.timer, self.time_out, self._cleanup)
+        self._user_code.call_at_limit(self._worker.timer, self.time_out, self._cleanup)
 
     def _is_directory_of_jobs(self) -> bool:
         """Return whether the output file would take the place of other jobs' directory.
@@ -158,7 +156,7 @@ class Attempt:
         """Lease the output file, if there is one, and create its staging directory."""
         pattern = self._settings.output_pattern
         stored_dir = self.claimed.staging_dir
-        if pattern is None or stored_dir is None or self._cleanup is None:
+        if pattern is None or stored_dir is None:
             return
         session = self._store.session
         _, _, token = stored_dir.rpartition("-")  # so that the real directory gets the stored name
@@ -255,8 +253,6 @@ class Attempt:
         """Return the verdict on a handler that has ended."""
         own, error, _ = handler_exit
         reason = self.stop.reason
-        if reason is None and error is None and not self.stop.is_interrupted:
-            return own
         match self.stop.classify(error, own):
             case Cause.REQUEST:
                 return own
@@ -341,7 +337,7 @@ class Attempt:
             self.stop.lost.set()  # for any thread that the handler has left running
             if error:
                 self._user_code.warn_if_discarded(error)
-        if self._cleanup and conclusion.kind in (VerdictKind.SUCCEEDED, VerdictKind.STOPPED):
+        if conclusion.kind in (VerdictKind.SUCCEEDED, VerdictKind.STOPPED):
             self._cleanup.close()
         elif self._user_code.output:
             self._user_code.output.clean_up()
@@ -378,8 +374,7 @@ class Attempt:
     def close(self) -> None:
         """Release the output file. Unless the ending was recorded, the job's lease expires."""
         self.client.stop_renewal()
-        if self._cleanup:
-            self._cleanup.close()
+        self._cleanup.close()
         if self.conclusion and self.conclusion.error is not None:
             self.conclusion = HandlerExit(self.conclusion.verdict)
         if self.exit and self.exit.error is not None and not self.exit.stops_worker:

@@ -84,8 +84,6 @@ class ThreadExecutor(Executor):
             self._threads.append(thread)
             thread.start()
         self._submitted.append(attempt)
-        if attempt.claimed.staging_dir:  # setting up the next job's output can take long
-            self.start_batch()
 
     def start_batch(self) -> None:
         """Wake one thread, which wakes the next. Short handlers then need few switches."""

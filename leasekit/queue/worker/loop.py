@@ -73,7 +73,7 @@ class Executor(Protocol):
         """Start the handler of an attempt, and arrange to call `Attempt.time_out` at its limit."""
 
     def start_batch(self) -> None:
-        """Called after the last `submit` for the jobs of one transaction."""
+        """Start the submitted handlers, if `submit` only collects them."""
         return
 
     def wait(self, timeout_seconds: float, announcer: int | None = None) -> None:
@@ -309,6 +309,8 @@ class Worker:
         for attempt in attempts:
             if self._is_stopping:
                 raise _Stopped
+            if attempt.claimed.staging_dir:  # setting up its output can take long
+                executor.start_batch()
             attempt.start()
             if attempt.exit is None:
                 executor.submit(attempt)

@@ -1,7 +1,6 @@
 """Convert between a `JobRecord` and its rows in the queue table, the lease table and the sink."""
 
 from collections.abc import Callable, Iterable
-from functools import lru_cache
 from typing import Final
 
 from leasekit.backends import retry
@@ -59,18 +58,13 @@ def parse_job(row: Row) -> tuple[JobRecord, Row]:
         _ATTEMPT_STATES[attempt_state],
         owner,
         place,
-        _parse_reason(reason, reason_kind, lock_waits),
+        Reason(reason, _REASON_KINDS[reason_kind], lock_waits),
         lease,
         sink,
         ready_at,
         row[20],
     )
     return job, row[21:]
-
-
-@lru_cache(maxsize=1)  # most jobs have none
-def _parse_reason(text: str | None, kind: ReasonKind | None, lock_waits: int) -> Reason:
-    return Reason(text, _REASON_KINDS[kind], lock_waits)
 
 
 def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:

@@ -1,8 +1,8 @@
 """The queue's transactions: read jobs, apply pure transitions, and save the results."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache, lru_cache, partial, reduce
-from typing import Final, NamedTuple
+from functools import cache, partial, reduce
+from typing import NamedTuple
 
 from leasekit.backends.base import (
     BulkChange,
@@ -132,7 +132,7 @@ class JobStore:
     def _next_jobs(self, template: str, request: ClaimRequest, admission: Admission) -> list[Query]:
         """Return a query for each queue, which finds its next jobs that `admission` admits."""
         search = self._search
-        parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **_limits(admission)}
+        parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **admission._asdict()}
         template = _with_count(template, request.slots + search.skipped_count)
         return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
 
@@ -389,9 +389,6 @@ def _with_count(template: str, count: int) -> str:
 def _poll_template(columns: tuple[str, ...], queue_count: int) -> str:
     queues = ", ".join(f"({{queue{turn}}})" for turn in range(queue_count))
     return sql.POLL.format(columns=", ".join(columns), queues=queues)
-
-
-_limits: Final = lru_cache(Admission._asdict)
 
 
 def _is_plain_success(ending: Ending) -> bool:

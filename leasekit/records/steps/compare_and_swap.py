@@ -52,7 +52,6 @@ def to_parameters(effect: Effect, prefix: str = "") -> Parameters:
     """Return the columns of a step's row."""
     fields = effect._asdict()
     fields["binding"] = effect.binding and stored_format.encode(effect.binding)
-    return {
-        prefix + name: int(each) if isinstance(each, bool) else each
-        for name, each in fields.items()
-    }
+    for flag in "may_repeat", "was_reported", "was_resolved":
+        fields[flag] = int(fields[flag])
+    return {prefix + name: each for name, each in fields.items()} if prefix else fields
