@@ -19,8 +19,7 @@ In a message, `***` replaces these:
 import itertools
 import os
 import re
-from collections.abc import Iterable
-from functools import lru_cache
+from collections.abc import Iterable, Iterator
 from typing import Final
 lazy import urllib.parse
 
@@ -163,6 +162,7 @@ SECRET_VARIABLES: Final = (
     *("api_key", "apikey", "access_key", "secret_key", "private_key", "encryption_key"),
 )
 MIN_VARIABLE_LENGTH: Final = 12  # a shorter value could be an ordinary word
+_scanned: tuple[object, list[str]] = None, []  # an environment, and its secrets
 
 
 def redact_message(text: str) -> str:
@@ -178,20 +178,21 @@ def redact_message(text: str) -> str:
 
 def _list_environment_secrets() -> list[str]:
     """Notice every change, because a program can load its settings late."""
-    # Decoding each variable would take a quarter of an effect's time.
-    return _find_secrets(tuple(getattr(os.environ, "_data", os.environ).items()))
+    global _scanned
+    # The encoded form, because decoding each variable would take a quarter of an effect's time.
+    environment = getattr(os.environ, "_data", os.environ)
+    seen, secrets = _scanned
+    if environment != seen:
+        seen, secrets = dict(environment), list(_scan_environment())
+        _scanned = seen, secrets
+    return secrets
 
 
-@lru_cache(maxsize=1)
-def _find_secrets(_environment: object) -> list[str]:
-    names = [name for name in os.environ if name.lower().endswith(SECRET_VARIABLES)]
-    values = [os.environ.get(name, "").strip() for name in names]
-    return [
-        form
-        for value in values
-        if len(value) >= MIN_VARIABLE_LENGTH
-        for form in (value, repr(value)[1:-1], urllib.parse.quote(os.fsencode(value), safe=""))
-    ]
+def _scan_environment() -> Iterator[str]:
+    for name in os.environ:
+        value = os.environ.get(name, "").strip() if name.lower().endswith(SECRET_VARIABLES) else ""
+        if len(value) >= MIN_VARIABLE_LENGTH:
+            yield from (value, repr(value)[1:-1], urllib.parse.quote(os.fsencode(value), safe=""))
 
 
 # ---- Secrets that this process has seen, which a message can quote in any words

@@ -55,7 +55,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
     def setUp(self):
         super().setUp()
         # Every OFD call packs a `struct flock`, so this imitates a kernel that rejects them.
-        patched = mock.patch("struct.pack", side_effect=OSError(errno.EINVAL, ""))
+        patched = mock.patch("leases._flock", side_effect=OSError(errno.EINVAL, ""))
         patched.start()
         self.addCleanup(patched.stop)
 

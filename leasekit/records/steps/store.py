@@ -224,16 +224,16 @@ def update_step(
         (row,) = transaction.results[-1]
         old = _parse_step(name, row)
         new = transition(old, transaction.now)
-        changes = Changes(transaction, recorder)
         if old.job and new.job and new.job != old.job:
+            changes = Changes(transaction, recorder)
             ((open_intent,),) = transaction.select((sql.GET_OPEN_INTENT, parameters), 0)
             changes.replace_job(old.job._replace(open_intent=open_intent), new.job)
+            changes.save()  # first, because it compares the intents as they were
         events = []
         changed = new.effect if new.effect != old.effect else None
         if changed and has_event and (caller is None or not _is_note(old.effect, changed)):
             events.append(_describe_change(step, old, changed, caller))
-        changes.add_events(events)
-        changes.save()  # first, because it compares the intents as they were
+        recorder.add(transaction, events)
         if changed:
             transaction.execute(step_sql.SAVE_EFFECT, {**parameters, **to_parameters(changed)})
         return new.effect, events
@@ -248,7 +248,7 @@ def update_step(
 
 def _is_note(old: Effect | None, new: Effect) -> bool:
     """Return whether a change only adds a note to the step's binding."""
-    if old is None or old.is_provisional() != new.is_provisional():
+    if old is None or old.state != new.state or old.is_provisional() != new.is_provisional():
         return False
     return old == new._replace(binding=old.binding)
 
