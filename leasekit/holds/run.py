@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from leasekit.backends.base import Backend
 from leasekit.holds.gate import WriteGate
 from leasekit.holds.held import Held
 from leasekit.holds.lease_client import LeaseClient
@@ -111,8 +110,3 @@ class UserCodeRun:
         self._stop.raise_if_cancelled()
         if self._gate:
             self._gate.client.confirm()
-
-
-def open_output(path: str | os.PathLike[str], backend: Backend, *, token: str = "") -> StagedFile:
-    """Validate the path of an output file, and return the object that publishes it."""
-    return StagedFile(path, backend, token=token)

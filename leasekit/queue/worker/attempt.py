@@ -21,7 +21,7 @@ from leasekit.holds.gate import WriteGate
 from leasekit.holds.held import Held
 from leasekit.holds.lease_client import LeaseClient, acquire
 from leasekit.holds.renewal import RenewalScheduler
-from leasekit.holds.run import UserCodeRun, open_output
+from leasekit.holds.run import UserCodeRun
 from leasekit.holds.stop import Cause, StopRecord
 from leasekit.queue.worker import exits
 from leasekit.queue.worker.exits import HandlerExit
@@ -42,6 +42,7 @@ from leasekit.records.leases.rules import loss_error
 from leasekit.records.steps.intents import raise_if_intent_is_open
 from leasekit.util.timer import SharedTimer
 from leases import LeaseLost
+lazy from leasekit.holds.files.publish import StagedFile
 
 # The job's name cannot be the path of a file, on any worker.
 INVALID_PATH_ERRNOS: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
@@ -160,7 +161,7 @@ class Attempt:
             return
         session = self._store.session
         _, _, token = stored_dir.rpartition("-")  # so that the real directory gets the stored name
-        output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
+        output = StagedFile(pattern.prepare_path(self.name), session.backend, token=token)
         output.index = pattern.index
         output.warn = self._worker.reporter.warning
 
