@@ -12,7 +12,7 @@ from contextvars import ContextVar
 
 from leasekit import LeaseLost, add, cancel, coroutines, forget, result
 from leasekit.backends.urls import locate
-from leasekit.holds.run import open_output
+from leasekit.holds.files.publish import StagedFile
 from leases import LARGEST
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
@@ -150,7 +150,7 @@ class LastEpochTest(QueueTestCase):
         self.assertIn("2**63 - 1", self.jobs("reason")[0][0])
 
     def file_lease(self, name):
-        return open_output(self.folder / name, locate()).resource
+        return StagedFile(self.folder / name, locate()).resource
 
     def test_job_with_the_last_epoch_can_be_completed_late_or_cancelled(self):
         add("late", "cancelled")

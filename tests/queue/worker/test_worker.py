@@ -268,7 +268,7 @@ class AttemptsTest(QueueTestCase):
             self.wait_until(lambda: len(set(threading.enumerate()) - before) == 1)
             raise sqlite3.DatabaseError("malformed")
 
-        with mock.patch("leasekit.queue.worker.attempt.open_output", fail_once_renewing):
+        with mock.patch("leasekit.queue.worker.attempt.StagedFile", fail_once_renewing):
             with self.assertRaises(sqlite3.DatabaseError):
                 self.work(succeed, output=self.folder / "{name}.md", ttl=0.3)
         self.wait_until(lambda: set(threading.enumerate()) <= before)
