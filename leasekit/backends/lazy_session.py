@@ -31,8 +31,9 @@ class LazySession:
     def backend(self) -> Backend:
         """Return the backend that reads through this session's connection to a server."""
         if self._cleanup is None:
-            self._cleanup = ExitStack()
-            self._cleanup.enter_context(self._detached.keep_connected())
+            self._cleanup, connected = ExitStack(), self._detached.keep_connected()
+            self._cleanup.callback(connected.__exit__, None, None, None)
+            connected.__enter__()  # `enter_context` would import `inspect`
         return self._detached
 
     def open(self) -> Session:

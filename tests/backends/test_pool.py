@@ -8,7 +8,7 @@ import threading
 import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from importlib.util import find_spec
 from unittest import mock
 
@@ -276,6 +276,8 @@ class LendingTest(PoolTestCase):
         def inner():
             return self.pooled.read(("SELECT 1", {})).results
 
+        # The last close of a SQLite file locks it if an earlier test has left a thread.
+        self.enterContext(closing(locate().session(TIMEOUT_SECONDS)))
         for outcomes in call_at_each_point(self.handle.close, inner, prepare=inner, depth=1):
             self.assertEqual(outcomes[:2], (None, [[(1,)]]), outcomes)
 

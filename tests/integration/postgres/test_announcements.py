@@ -16,7 +16,7 @@ from leasekit.queue.worker.loop import Worker
 from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import server
 from tests.queue.worker import test_announcements
-from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
+from tests.support.holds import TIMEOUT_SECONDS
 from tools import servers
 
 
@@ -25,7 +25,7 @@ def list_channels():
     return locate().read(("SELECT pg_listening_channels()", {})).results[0]
 
 
-class PostgresTest(PostgresMixin, test_announcements.Announcements, HoldTestCase):
+class PostgresTest(PostgresMixin, test_announcements.AnnouncementTest):
     def unable_to_listen(self):
         def refuse(manager, statement, execute=ConnectionManager.execute_alone):
             execute(manager, statement.replace("LISTEN", "UNSUPPORTED"))

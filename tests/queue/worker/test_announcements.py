@@ -19,9 +19,8 @@ from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 NEVER_SECONDS = 2 * TIMEOUT_SECONDS
 
 
-class Announcements:
-    """The tests for both databases."""
-
+@unittest.skipUnless(sys.platform == "linux", "it requires inotify")
+class AnnouncementTest(HoldTestCase):
     def handler(self, held):
         self.started.put(held.name)
         if held.name == "long":
@@ -117,9 +116,6 @@ class Announcements:
             self.assertTrue(is_announced(TIMEOUT_SECONDS))
             self.assertFalse(is_announced(0))
 
-
-@unittest.skipUnless(sys.platform == "linux", "it requires inotify")
-class SQLiteTest(Announcements, HoldTestCase):
     def unable_to_listen(self):
         return mock.patch("leasekit.backends.sqlite.announcements.call_libc", side_effect=OSError)
 

@@ -104,6 +104,7 @@ class RedactionTest(unittest.TestCase):
             "A_TOKEN": "short",
             "TOKEN_URL": "a long plain value",
         }
+        storable_text("a message before the program has loaded its settings")
         with mock.patch.dict(os.environ, variables):
             message = f"{[*variables.values()]} {quote(variables['AWS_SECRET_ACCESS_KEY'])}"
             text = storable_text(message)
