@@ -50,6 +50,11 @@ class Lender[Item]:
         taken: list[None] = []
         lent: list[Item] = []
         waits = is_outermost if waits is None else waits
+        if (
+            are_threads_greenlets()
+            and threading.get_native_id() != threading.main_thread().native_id
+        ):
+            count = 0  # gevent's queues and selectors cannot move to another native thread
         taking = map(permits.get, [waits] * count)
         giving_back = chain(map(idle.append, lent), map(permits.put, taken))
         try:

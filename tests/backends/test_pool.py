@@ -1,5 +1,6 @@
 """The pool that lends connections: waiting, closing, forks, interrupts and inner calls."""
 
+import asyncio
 import gc
 import itertools
 import os
@@ -9,10 +10,11 @@ import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from importlib.util import find_spec
 from unittest import mock
 
-from leasekit import Done, JobNotFound, add, hold, result
+from leasekit import Done, JobNotFound, add, coroutines, hold, result
 from leasekit.backends.connection_pool import ConnectionPool, can_wait
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.pool import POOL_SIZE
@@ -89,7 +91,7 @@ import leasekit
 from leasekit.backends.urls import locate_pooled
 db = leasekit.connect()
 leasekit.add(db=db)
-from gevent import joinall, monkey, sleep, spawn
+from gevent import get_hub, joinall, monkey, sleep, spawn
 monkey.patch_all(ssl=False, queue={patches_queue})
 sessions = set()
 
@@ -99,6 +101,9 @@ def linger(session):
 
 calls = [spawn(locate_pooled(db).call, linger) for _ in range(20)]
 joinall([*calls, spawn(db.close)], raise_error=True)
+leasekit.add(db=db)
+kept = locate_pooled(db).call(lambda each: each)
+assert get_hub().threadpool.apply(locate_pooled(db).call, [lambda each: each]) is not kept
 assert len(sessions) == 4, sessions
 """
 
@@ -109,6 +114,11 @@ class Hang(BaseException):
 
 def identity(value):
     return value
+
+
+def drop_leases(session):
+    with session.transaction() as transaction:
+        transaction.change_schema(["DROP TABLE lease"])
 
 
 @requires_posix
@@ -161,6 +171,16 @@ class LendingTest(PoolTestCase):
             return self.pooled.call(lambda _: threading.get_ident()) == threading.get_ident()
 
         self.assertTrue(on_other_thread(is_on_own_thread))
+
+    def test_coroutine_adds_while_the_default_executor_is_busy(self):
+        async def add_from_its_only_thread():
+            loop = asyncio.get_running_loop()
+            loop.set_default_executor(ThreadPoolExecutor(1))
+            adding = partial(asyncio.run_coroutine_threadsafe, loop=loop)
+            call = coroutines.add("job", db=self.handle)
+            return await asyncio.to_thread(lambda: adding(call).result(TIMEOUT_SECONDS))
+
+        self.assertEqual(asyncio.run(add_from_its_only_thread()), 1)
 
     def test_session_is_usable_only_by_its_borrower(self):
         def check(session):
@@ -327,6 +347,11 @@ class HoldTest(PoolTestCase):
             self.assertNotIn(self.session_of(held), sessions)
         with self.hold(ttl=1) as held:
             self.assertEqual(self.session_of(held).busy_timeout_seconds, 0.5)
+
+    def test_hold_creates_the_tables_that_were_dropped_behind_the_connection(self):
+        self.pooled.call(drop_leases)
+        with self.hold() as held:
+            self.assertIsNot(self.session_of(held), self.kept)
 
     def assert_is_closed_after(self, end_block):
         with mock.patch.object(self.kept, "close", wraps=self.kept.close) as close:

@@ -16,6 +16,10 @@ from leasekit.backends.base import Wait
 from leasekit.backends.postgres.connection import UNLISTEN, ConnectionManager
 
 NOTIFY: Final = "BEGIN; SET LOCAL lock_timeout = '100ms'; NOTIFY {}; COMMIT"
+# The same happens while the worker is suspended. This makes the server disconnect it then.
+LIMIT_BLOCKING: Final = """
+SELECT set_config('tcp_user_timeout', '30s', false) WHERE current_setting('tcp_user_timeout') = '0'
+"""
 
 
 def _channel(schema: str, queue: str) -> str:
@@ -41,9 +45,9 @@ def wait_for_job(manager: ConnectionManager, queues: Sequence[str], wait: Wait) 
                 if not connection.notifications:
                     wait(connection.fileno())
                 return connection.take_notifications()
-            channels = [_channel(manager.schema, queue) for queue in ("", *queues)]
+            listens = [f"LISTEN {_channel(manager.schema, queue)}" for queue in ("", *queues)]
             connection.may_listen = False  # so that an error is not repeated in each turn
-            manager.execute_alone("; ".join(f"LISTEN {channel}" for channel in channels))
+            manager.execute_alone("; ".join([LIMIT_BLOCKING, *listens]))
             connection.is_listening = connection.may_listen = True
             return False
     wait(None)

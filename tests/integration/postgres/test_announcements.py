@@ -76,6 +76,11 @@ class PostgresTest(PostgresMixin, test_announcements.AnnouncementTest):
             add("job")  # on the same connection
             self.assertTrue(session.wait_for_job(["default"], self.fail))
 
+    def test_server_does_not_wait_forever_for_a_suspended_listener(self):
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
+            session.wait_for_job(["default"], self.fail)
+            self.assertEqual(session.read(("SHOW tcp_user_timeout", {})).results, [[("30000",)]])
+
     def test_nothing_listens_behind_a_pooler(self):
         with servers.pgbouncer(server()) as pooler:
             url = f"{self.url}&port={pooler.environment['PGPORT']}&sslmode=disable"
