@@ -239,8 +239,7 @@ class Calls:
     def advance(self, phase: Phase) -> None:
         """Enter a phase, unless the work is past it."""
         with self._lock:
-            if phase > self.phase:
-                self.phase = phase
+            self.phase = max(self.phase, phase)
 
     def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
         """Note a decision, and admit only the calls that `phase` allows."""

@@ -192,7 +192,7 @@ class PollTest(IdleCheckpointTestCase):
         self.write()
         self.poll(times=1)
         self.path.unlink()
-        self.session.leases.idle_checkpoint.run_if_due()
+        self.session.idle_checkpoint.run_if_due()
         self.assertFalse(self.path.exists())
 
     def test_wal_is_not_copied_into_a_file_that_replaces_the_database(self):

@@ -20,7 +20,7 @@ class Announcements:
     """One session's end of that signal."""
 
     def __init__(self, real_path: str) -> None:
-        self._path = f"{real_path}-shm"
+        self._path = os.fsencode(f"{real_path}-shm")
         self._inotify: FileIO | None = None
         self._may_watch = sys.platform == "linux"
 
@@ -36,9 +36,7 @@ class Announcements:
             with suppress_errors(OSError):  # each user has a limited number of instances
                 flags = os.O_NONBLOCK | os.O_CLOEXEC
                 self._inotify = FileIO(call_libc("inotify_init1", flags))
-                call_libc(
-                    "inotify_add_watch", self._inotify.fileno(), os.fsencode(self._path), IN_ATTRIB
-                )
+                call_libc("inotify_add_watch", self._inotify.fileno(), self._path, IN_ATTRIB)
             return False
         wait(self._inotify.fileno() if self._inotify else None)
         return bool(self._inotify and self._inotify.read(4096))

@@ -200,37 +200,13 @@ class SQLiteBackend:
 
 
 class _SessionLeaseTable(LeaseTable):
-    """A lease table that also runs the session's SQL on its connection.
+    """A lease table whose connection also runs the session's SQL.
 
     The library protects that connection's POSIX locks. A plain connection loses them as soon as
     any thread closes a descriptor of the file, for example after copying it.
     """
 
     _check_same_thread = False  # for `close`; the other callers ask `is_usable`
-
-    def __init__(self, path: str, timeout_seconds: float) -> None:
-        super().__init__(path, timeout=timeout_seconds)
-        self.query = self._db.query
-        self.idle_checkpoint = IdleCheckpoint(self._db)
-
-    def transaction(self, *queries: Query) -> AbstractContextManager[SQLiteTransaction]:
-        """Take the database's write lock and run `queries`. Commit when the block ends."""
-        return self._db.trusted_transaction(partial(SQLiteTransaction, self._db, queries))
-
-    def empty_wal(self) -> None:
-        """Checkpoint, and restart the WAL with a commit that cuts off its old frames.
-
-        A TRUNCATE checkpoint would continue without the write lock, and meet the WAL-reset bug.
-        """
-        ((limit,),) = self.query("PRAGMA journal_size_limit")
-        try:
-            self.query("PRAGMA journal_size_limit = 0")
-            self._db._checkpoint(durable=True)
-            with self.transaction(("PRAGMA user_version", {})) as transaction:
-                (((version,),),) = transaction.results
-                transaction.execute(f"PRAGMA user_version = {version}", {})
-        finally:
-            self.query(f"PRAGMA journal_size_limit = {limit}")
 
 
 class SQLiteSession:
@@ -239,8 +215,9 @@ class SQLiteSession:
     def __init__(self, backend: SQLiteBackend, timeout_seconds: float) -> None:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
-        self.leases = _SessionLeaseTable(backend.address, timeout_seconds)
+        self.leases = _SessionLeaseTable(backend.address, timeout=timeout_seconds)
         self._db = self.leases._db
+        self.idle_checkpoint = IdleCheckpoint(self._db)
         self._thread_id: int | None = threading.get_ident()
         self._wal_path = f"{self._db._real_path}-wal"
         self._announcements = Announcements(self._db._real_path)
@@ -267,12 +244,12 @@ class SQLiteSession:
     def read_one(self, template: str, parameters: Parameters) -> Snapshot:
         """Run a query on this connection. The caller has checked `is_usable`."""
         now = clock()
-        return Snapshot(now, [self.leases.query(render_sql(template), **parameters, now=now)])
+        return Snapshot(now, [self._db.query(render_sql(template), **parameters, now=now)])
 
     def poll(self, query: Query) -> list[Row]:
         """Run a query. A worker that only polls must still keep the WAL from growing."""
         rows = self.read(query).results[0]
-        self.leases.idle_checkpoint.run_if_due()
+        self.idle_checkpoint.run_if_due()
         return rows
 
     def announce(self, queue: str = "") -> None:
@@ -301,7 +278,7 @@ class SQLiteSession:
 
     def transaction(self, *queries: Query) -> AbstractContextManager[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
-        return self.leases.transaction(*queries)
+        return self._db.trusted_transaction(partial(SQLiteTransaction, self._db, queries))
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction, which locks every table."""
@@ -313,7 +290,7 @@ class SQLiteSession:
         return counts
 
     def _execute_each(self, change: BulkChange) -> list[int]:
-        with self.leases.transaction() as transaction:
+        with self.transaction() as transaction:
             shared = {**change.parameters, "now": transaction.now}
 
             def for_each_name() -> Iterator[Parameters]:
@@ -337,10 +314,25 @@ class SQLiteSession:
         """Empty the WAL. A reader of an earlier snapshot prevents that, so wait briefly."""
         for delay in ERASE_DELAYS_SECONDS if identify_file(self._wal_path) else ():
             time.sleep(delay)
-            self.leases.empty_wal()
-            ((page_bytes,),) = self.leases.query("PRAGMA page_size")
+            self._empty_wal()
+            ((page_bytes,),) = self._db.query("PRAGMA page_size")
             if os.path.getsize(self._wal_path) < 2 * page_bytes:
                 return
+
+    def _empty_wal(self) -> None:
+        """Checkpoint, and restart the WAL with a commit that cuts off its old frames.
+
+        A TRUNCATE checkpoint would continue without the write lock, and meet the WAL-reset bug.
+        """
+        ((limit,),) = self._db.query("PRAGMA journal_size_limit")
+        try:
+            self._db.query("PRAGMA journal_size_limit = 0")
+            self._db._checkpoint(durable=True)
+            with self.transaction(("PRAGMA user_version", {})) as transaction:
+                (((version,),),) = transaction.results
+                transaction.execute(f"PRAGMA user_version = {version}", {})
+        finally:
+            self._db.query(f"PRAGMA journal_size_limit = {limit}")
 
     def is_usable(self) -> bool:
         """Return whether this thread owns the idle session, and the file was not replaced."""
@@ -365,7 +357,7 @@ class SQLiteSession:
     def close(self) -> None:
         """Close the connection."""
         self._announcements.close()
-        self.leases.idle_checkpoint.close()
+        self.idle_checkpoint.close()
         self.leases.close()
 
 

@@ -50,8 +50,7 @@ class DjangoConnections:
 
     def release(self) -> None:
         """Close those that the settings do not keep, or return them to Django's pool."""
-        if _is_in_use():
-            _for_each_open(self._release)
+        _for_each_open(self._release)
 
     def _release(self, wrapper: Any) -> None:
         # Without autocommit, as in an `atomic` block, it can have writes that commit later.

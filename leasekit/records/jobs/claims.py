@@ -2,7 +2,6 @@
 
 from collections.abc import Container, Sequence
 from enum import Enum, auto
-from operator import attrgetter
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import MAX_BATCH_BYTES, Row, Snapshot, Transaction, with_list
@@ -43,7 +42,7 @@ class Search(NamedTuple):
         self, found: Sequence[JobRecord], now: int, *, has_standbys: bool
     ) -> Search | None:
         """Return the state after a transaction that must not claim these jobs yet, or else None."""
-        if any(map(attrgetter("due"), found)):
+        if any(job.due for job in found):
             return self._replace(action=SearchAction.PROMOTE, due_by=now, expired=frozenset())
         if has_standbys:
             expired = frozenset(job.lease for job in found if job.lease.deadline)

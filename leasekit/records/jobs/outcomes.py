@@ -64,8 +64,6 @@ class VerdictKind(Enum):
     # recorded. This is the only kind that another one follows.
     PROVISIONAL = auto()
 
-    __hash__ = object.__hash__  # that of `Enum` is a Python function, and each job needs several
-
 
 class Verdict(NamedTuple):
     """How an attempt ended. It is fixed when the handler ends or times out."""

@@ -335,9 +335,10 @@ class JobStore:
     def poll(self, request: ClaimRequest, *, checks_drained: bool = False) -> QueueState:
         """Look at all the queues with one statement, which takes no write lock."""
         names = {f"queue{turn}": queue for turn, (queue, _) in enumerate(request.queues)}
+        queues = ", ".join(f"({{{name}}})" for name in names)
 
         def select(*columns: str, **parameters: int) -> Row:
-            template = _poll_template(columns, len(names))
+            template = sql.POLL.format(columns=", ".join(columns), queues=queues)
             (row,) = self.session.poll(
                 (template, {**names, **parameters, "grace_ms": request.grace_ms})
             )
@@ -383,12 +384,6 @@ class JobStore:
 def _with_count(template: str, count: int) -> str:
     """With the limit as a parameter, a server could not reuse its plan."""
     return template.replace("{count}", str(count))
-
-
-@cache
-def _poll_template(columns: tuple[str, ...], queue_count: int) -> str:
-    queues = ", ".join(f"({{queue{turn}}})" for turn in range(queue_count))
-    return sql.POLL.format(columns=", ".join(columns), queues=queues)
 
 
 def _is_plain_success(ending: Ending) -> bool:

@@ -7,7 +7,6 @@ among them when an attempt ends. All times are in milliseconds.
 
 from collections.abc import Callable
 from enum import IntEnum, StrEnum, auto
-from functools import lru_cache
 from typing import Final, NamedTuple
 
 from leasekit.records.jobs.outcomes import NO_REASON, WORKER_DIED, Reason, ReasonKind
@@ -266,7 +265,6 @@ def give_up(job: JobRecord, now: int, reason: Reason) -> JobRecord:
     return _set_state(job, state)._replace(due=now, reason=reason)
 
 
-@lru_cache
 def backoff_ms(attempts: int) -> int:
     """Return the delay after that many failed attempts: 1 s, 4 s, 16 s and so on."""
     exponent = min(max(0, attempts - 1), MAX_BACKOFF_EXPONENT)
