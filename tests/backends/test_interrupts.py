@@ -4,6 +4,7 @@ import gc
 import itertools
 import sqlite3
 from contextlib import closing, suppress
+from unittest import mock
 
 from leasekit import add
 from leasekit.backends.urls import locate
@@ -37,3 +38,19 @@ class InterruptTest(HandleTestCase):
                     self.assertEqual(self.jobs("attempts"), [(number,)])
                     committed.append(number)
         self.assertTrue(committed)
+
+    def test_inner_write_neither_joins_nor_ends_the_transaction(self):
+        seal = "INSERT INTO sink VALUES ({name}, 1, 0, 0, NULL)"
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
+            with session.transaction() as transaction:
+                transaction.execute(seal, {"name": "outer"})
+                with self.assertRaisesRegex(sqlite3.OperationalError, "signal handler"):
+                    session.write_unsynced(seal, {"name": "inner"})
+        self.assertEqual(self.rows("SELECT resource FROM sink"), [("outer",)])
+
+    def test_transaction_without_changes_syncs_the_commit_of_a_killed_writer(self):
+        add("job", db=self.handle)
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
+            with mock.patch("leases.sync_to_disk") as sync, session.transaction():
+                pass
+        sync.assert_called_once()
