@@ -220,7 +220,7 @@ class SQLiteSession:
         self.idle_checkpoint = IdleCheckpoint(self._db)
         self._thread_id: int | None = threading.get_ident()
         self._wal_path = f"{self._db._real_path}-wal"
-        self._announcements = Announcements(self._db._real_path)
+        self._announcements = Announcements(self._wal_path)
         try:
             self.sink = FencedSink(self.leases)
             self._file_id = identify_file(backend.address)

@@ -263,7 +263,8 @@ def encode(binding: Binding) -> str:
     """Return the value of the column `binding`."""
     fields = {name: each for name, each in binding._asdict().items() if each}
     for name in fields.keys() & {"request", "act"}:
-        fields[name] = fields[name]._asdict()
+        pairs, defaults = fields[name]._asdict().items(), fields[name]._field_defaults
+        fields[name] = {key: each for key, each in pairs if defaults.get(key, ...) != each}
     return _to_json(fields)
 
 
