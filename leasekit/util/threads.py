@@ -23,9 +23,8 @@ class Wakeup:
 
     def set(self) -> None:
         """End the current wait, or the next one if the thread is not waiting."""
-        if self._lock.locked():
-            with suppress_errors(RuntimeError):  # another thread has just set it
-                self._lock.release()
+        with suppress_errors(RuntimeError):  # it is already set
+            self._lock.release()
 
     def wait(self, timeout_seconds: float) -> bool:
         """Wait until the flag is set, and clear it. Return False after the timeout."""

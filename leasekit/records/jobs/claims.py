@@ -132,16 +132,15 @@ def claim_batch(
         if len(claims) == request.slots or batch_bytes >= MAX_BATCH_BYTES:
             break
         new = request.transition(old, now)
-        is_open = new.is_open()
         is_skipped = new is old or old.name in request.excluded
-        if is_open and not is_skipped:
+        if new.is_open() and not is_skipped:
             is_skipped = not admission.admits(new)
             admission = admission.beside(new)  # even if it has to wait
         if is_skipped:
             skipped_count += 1
             continue
         changes.replace_job(old, new)
-        if is_open:
+        if new.is_open():
             batch_bytes += payload_bytes
             # Count from before the call, so that a slow one makes the lease seem to end sooner.
             deadline = started_ms + new.lease.deadline - now
