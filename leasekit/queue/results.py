@@ -44,8 +44,6 @@ def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgument = N
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     poller = ResultPoller(name, wait, db)
-    if poller.backend.is_pooled and poller.poll() is None:
-        return poller.value
     with poller.backend.keep_connected():
         while (delay := poller.poll()) is not None:
             time.sleep(delay)
@@ -61,7 +59,7 @@ class ResultPoller:
         check_name("name", name)
         self.backend = locate_pooled(db)
         self._name = name
-        self._retry = RetryPolicy(wait if type(wait) is float and wait >= 0 else wait_seconds(wait))
+        self._retry = RetryPolicy(wait_seconds(wait))
         self._expects_queue = self.backend.is_pooled
 
     def poll(self) -> float | None:

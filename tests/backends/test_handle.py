@@ -142,8 +142,7 @@ class HandleTest(HandleTestCase):
         return len(calls)
 
     def test_cancelled_tasks_leave_no_backlog_of_calls(self):
-        threads = 32  # the most that asyncio's default executor has
-        self.assertLessEqual(self.cancel_blocked_adds(100), threads)
+        self.assertLessEqual(self.cancel_blocked_adds(100), coroutines.ADD_THREADS)
 
     def test_reading_creates_nothing(self):
         for call in on_this_thread, on_other_thread:

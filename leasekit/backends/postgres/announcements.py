@@ -23,7 +23,7 @@ SELECT set_config('tcp_user_timeout', '30s', false) WHERE current_setting('tcp_u
 
 
 def _channel(schema: str, queue: str) -> str:
-    """Return a name that needs no quotes. A collision only wakes a worker in vain."""
+    """Return a name that needs no quotes. A collision only causes an extra poll."""
     return f"leases_{zlib.crc32(f'{schema}/{queue}'.encode()):08x}"
 
 

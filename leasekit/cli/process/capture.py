@@ -4,7 +4,6 @@ The command stays in this process group, so that `run` or `work` can terminate i
 """
 
 import os
-import select
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,6 +11,7 @@ from typing import Final, NamedTuple
 
 from leasekit.cli.process.signals import SIGNAL_POLL_SECONDS, Signals
 from leasekit.cli.process.spawning import FileAction, spawn_command
+from leasekit.util.threads import wait_until_readable
 
 READ_SIZE: Final = 1024 * 1024  # bytes; the most that a pipe can hold by default
 
@@ -32,12 +32,10 @@ def capture_output(
     """
     reader, writer = os.pipe()
     output = bytearray()
-    poller = select.poll()  # select() refuses descriptors above 1023
-    poller.register(reader, select.POLLIN)
 
     def read(timeout_seconds: float) -> bool:
         """Return whether there was any output."""
-        if not poller.poll(timeout_seconds * 1000):
+        if not wait_until_readable([reader], timeout_seconds):
             return False
         data = os.read(reader, READ_SIZE)
         if len(output) <= limit_bytes:  # the rest is discarded, so that the command can finish

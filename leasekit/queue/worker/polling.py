@@ -53,7 +53,7 @@ class Poller:
         return self._state
 
     def wait_for_job(self, session: Session, queues: Sequence[str], wait: Wait) -> None:
-        """Call `wait`, which an announcement ends unless too many have been in vain."""
+        """Call `wait`, which an announcement ends unless too many have brought no job."""
         may_wake = self._alarm_count < MAX_FALSE_ALARMS
         is_announced = session.wait_for_job(queues, wait if may_wake else lambda _: wait(None))
         self._alarm_count = self._alarm_count + 1 if is_announced else 0

@@ -5,7 +5,6 @@ has one event of STARTING_KINDS and, unless its worker died or lost the database
 ENDING_KINDS.
 """
 
-import re
 from typing import Final, Literal, NamedTuple, get_args
 
 from leasekit.util.text import storable_text
@@ -58,7 +57,6 @@ POSTPONED_DETAIL: Final = "the handler asked to wait"
 
 NO_RESULT_DETAIL: Final = "the result is not stored"  # part of a success
 REOPENED_DETAIL: Final = "it was given up, but an attempt does not count"  # a retry by a worker
-_SHORT_SUCCESS: Final = re.compile(r"in \d{1,3}ms")  # the detail of the jobs that come fastest
 
 
 class NewEvent(NamedTuple):
@@ -73,9 +71,7 @@ class NewEvent(NamedTuple):
 
     def clean_detail(self) -> str:
         """Return the detail without passwords, and of bounded length."""
-        if not self.detail or _SHORT_SUCCESS.fullmatch(self.detail):
-            return self.detail
-        return storable_text(self.detail, MAX_DETAIL_LENGTH)
+        return self.detail and storable_text(self.detail, MAX_DETAIL_LENGTH)
 
 
 def is_problem(kind: str, detail: str) -> bool:

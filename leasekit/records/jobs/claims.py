@@ -158,8 +158,8 @@ def with_long_payloads(
     transaction: Transaction, claims: list[Claim], candidates: list[Candidate]
 ) -> list[Claim]:
     """Add the payloads that LOCK_NEXT_JOBS left out."""
-    unread = {job.name: size for job, size, payload, _ in candidates if size and payload is None}
-    sizes = unread and {job.name: unread[job.name] for job, *_ in claims if job.name in unread}
+    unread = {claim.job.name for claim in claims if claim.payload is None}
+    sizes = {job.name: size for job, size, *_ in candidates if size and job.name in unread}
     if not sizes:
         return claims
     payloads: dict[str, str] = dict(
