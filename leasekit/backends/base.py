@@ -36,6 +36,8 @@ class Dialect(dict[str, str]):
         {now}                         the database's time, in milliseconds
         {ascii_length}                a function that returns the length of ASCII text
         {greatest}                    a function that returns the larger of two numbers
+        {position}                    a function that returns where one text has another, or 0
+        {binary_collation}            gives an expression the collation of a `{text}` column
         {tables}                      a relation with the `name` of each existing table
         {queue_columns}               likewise, of each column of the queue's table
         {can_write}                   whether this role may read, insert into and delete from `name`

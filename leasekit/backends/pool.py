@@ -141,6 +141,13 @@ class PooledBackend:
         return has_tables and not describe_shared_mount(os.path.realpath(self.address))
 
 
+def close_handles(address: str) -> None:
+    """Close the connections that this process's handles have to a database."""
+    for backend in list(_backends):
+        if backend.address == address:
+            backend.pool.close()
+
+
 def _is_uwsgi_master() -> bool:
     """Return whether this process will fork without Python's hooks."""
     uwsgi = sys.modules["uwsgi"]  # which can also be a module of the application

@@ -12,6 +12,7 @@ from leasekit.cli.display.messages import print_message
 from leasekit.cli.display.verbose import add_verbose_option
 from leasekit.cli.exits import usage_errors
 from leasekit.util.redaction import redact_message
+from leases import check_name
 
 ENVIRONMENT_HELP: Final = """\
 environment:
@@ -68,6 +69,7 @@ class NameOptions(Options):
     """The arguments of a subcommand that takes a list of names."""
 
     names: list[str]
+    prefix: str | None = None
 
 
 class _RedactingParser(argparse.ArgumentParser):
@@ -116,6 +118,17 @@ def create_parser(
     if has_events:
         add_verbose_option(parser)
     return parser
+
+
+def add_prefix_option(parser: argparse.ArgumentParser, help_text: str) -> None:
+    """Add --prefix, which selects jobs by the start of their names."""
+    parser.add_argument("--prefix", type=_prefix_argument, metavar="TEXT", help=help_text)
+
+
+def _prefix_argument(value: str) -> str:
+    with usage_errors():
+        check_name("--prefix", value)  # an unset variable must not select every job
+    return value
 
 
 def add_remainder(parser: argparse.ArgumentParser) -> None:

@@ -50,6 +50,7 @@ class WriteGate:
         session: Reaches the lease database.
         scheduler: Renews that lease, and any other that the work takes.
         kind: What runs under the lease: a queue job, or a hold with or without `once`.
+        lock_name: The lock of a task's job, which is held as long as the lease is.
         pid: The process that holds the lease.
         outer_context: That of the code around the work.
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
@@ -86,6 +87,7 @@ class WriteGate:
         self.session = session
         self.scheduler = scheduler
         self.kind = kind
+        self.lock_name: str | None = None
         self.pid = os.getpid()
         self.outer_context = copy_context()
         self.calls = Calls(self.stop, client.ttl_ms / 1000)

@@ -7,7 +7,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
-from leasekit.backends.base import Backend, Session, clock
+from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.postgres.row_security import check_row_security
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
@@ -18,6 +18,7 @@ from leasekit.holds.default_database import check_default_database
 from leasekit.records import migrations
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.recorder import prune_expired
+from leasekit.records.jobs import sql as job_sql
 from leasekit.records.jobs import transitions, values
 from leasekit.records.jobs.events import describe_cancel, describe_retry
 from leasekit.records.jobs.names import check_job_name, check_queue_name, quoted
@@ -115,7 +116,7 @@ def prepare_add(
     options = check_new_jobs(names, payload, queue, delay, priority)
     if not names and options == JobOptions(DEFAULT_QUEUE, 0, 0, None):  # others mean an empty batch
         return partial(_migrate, options)
-    return partial(_add, names, options, ())
+    return partial(add_jobs, names, options, ())
 
 
 def prepare_add_many(
@@ -132,19 +133,20 @@ def prepare_add_many(
         values.encode(f"the payload of {quoted(name)}", jobs[name], is_payload=True)
         for name in names
     ]
-    return partial(_add, names, options, payloads)
+    return partial(add_jobs, names, options, payloads)
 
 
-def _add(
+def add_jobs(
     names: Sequence[str], options: JobOptions, payloads: Sequence[str | None], session: Session
 ) -> int:
+    """Add jobs whose arguments are validated, and return how many are new."""
     return retry_briefly(lambda: JobStore(session).add(names, options, payloads))
 
 
 def _migrate(options: JobOptions, session: Session) -> int:
     if retry_briefly(partial(migrations.read_version, session)) != VERSION:  # without a write lock
         retry_briefly(partial(migrations.migrate, session))
-    return _add((), options, (), session)
+    return add_jobs((), options, (), session)
 
 
 def cancel(name: str, *, db: DatabaseArgument = None) -> None:
@@ -184,6 +186,19 @@ def cancel(name: str, *, db: DatabaseArgument = None) -> None:
     if not is_on_other_machine:
         remove_staging_dir(job.staging_dir)
         remove_staging_dir(fence_path(job.staging_dir))
+
+
+def list_cancellable(prefix: str, db: DatabaseArgument) -> list[str]:
+    """Return the jobs with a prefix that are neither done nor cancelled."""
+    return _call_with_store(
+        locate_existing(db), partial(_list_jobs, job_sql.LIST_CANCELLABLE, None, prefix)
+    )
+
+
+def _list_jobs(template: str, queue: str | None, prefix: str | None, store: JobStore) -> list[str]:
+    retry_briefly(partial(check_row_security, store.session))
+    query = job_sql.with_prefix((template, {"queue": queue}), prefix)
+    return retry_briefly(partial(store.list_remaining, query))
 
 
 def _cancel(name: str, store: JobStore) -> JobRecord | None:
@@ -234,14 +249,20 @@ def retry(
             raised if there is no name, `queue` or `all`.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
-    if queue is not None:
-        check_queue_name(queue)
     if bool(names) == (all or queue is not None):
         raise ValueError("retry() requires either names, or else queue= or all=True")
+    if not names:
+        return retry_given_up(queue, None, db)
+    return _call_and_announce(locate_existing(db), partial(_retry_named, names))
+
+
+def retry_given_up(queue: str | None, prefix: str | None, db: DatabaseArgument) -> list[str]:
+    """Requeue the jobs that were given up, and return their names. None selects any."""
+    if queue is not None:
+        check_queue_name(queue)
     backend = locate_existing(db)
     check_single_queue(backend, queue)
-    operation = partial(_retry_named, names) if names else partial(_retry_given_up, queue)
-    return _call_and_announce(backend, operation)
+    return _call_and_announce(backend, partial(_retry_given_up, queue, prefix))
 
 
 def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> None:
@@ -253,10 +274,9 @@ def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> No
     _call_and_announce(locate_existing(db), lambda store: _retry_one(store, name, is_selected))
 
 
-def _retry_given_up(queue: str | None, store: JobStore) -> list[str]:
-    retry_briefly(partial(check_row_security, store.session))
+def _retry_given_up(queue: str | None, prefix: str | None, store: JobStore) -> list[str]:
     # A job can be cancelled, completed or retried after it is listed.
-    names = retry_briefly(partial(store.list_given_up, queue))
+    names = _list_jobs(job_sql.LIST_GIVEN_UP, queue, prefix, store)
     return [name for name in names if _retry_one(store, name, _is_given_up).events]
 
 
@@ -391,10 +411,10 @@ def forget(
 
     This removes each job with its payload, result and effects and, if the name is done, clears its
     completion and its value in the sink. Output files and the history are not affected. The
-    name's epoch and fence stay in the database, so that no epoch is granted twice. It gets new
-    operation IDs, so the next run repeats the steps of `Held.effect` and
-    `leasekit.sql.record_once`. The names are processed in order, so after an exception the earlier
-    ones remain forgotten.
+    name's epoch and fence stay in the database, so that no epoch is granted twice; a task's job
+    with a generated name needs neither, and is removed whole. The name gets new operation IDs, so
+    the next run repeats the steps of `Held.effect` and `leasekit.sql.record_once`. The names are
+    processed in order, so after an exception the earlier ones remain forgotten.
 
     Args:
         *names: Names that are done, given up or cancelled.
@@ -416,10 +436,15 @@ def forget(
         before = to_seconds("before", before)
     if not names and before is None:
         raise ValueError("forget() requires at least one name, or before=")
-    return _call_with_store(locate_existing(db), partial(_forget, names, before))
+    return _call_with_store(locate_existing(db), partial(_forget, names, before, None))
 
 
-def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
+def forget_with_prefix(prefix: str, before: float | None, db: DatabaseArgument) -> int:
+    """Forget the finished jobs with a prefix or, with `before`, those of them that it selects."""
+    return _call_with_store(locate_existing(db), partial(_forget, (), before, prefix))
+
+
+def _forget(names: Sequence[str], before: float | None, prefix: str | None, store: JobStore) -> int:
     retry_briefly(partial(check_row_security, store.session, deletes=True))
     count = 0
     try:
@@ -430,8 +455,8 @@ def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
                     raise _unresolved_error("forget", name)
                 raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
             count += 1
-        if before is not None:
-            count += _forget_completed(store, before)
+        if before is not None or prefix:
+            count += _forget_selected(store, before, prefix)
         with suppress(*DATABASE_ERRORS):  # the names are forgotten, and workers prune too
             prune_expired(store.session)
     finally:
@@ -441,16 +466,25 @@ def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
     return count
 
 
-def _forget_completed(store: JobStore, age_seconds: float) -> int:
-    """Forget old names a page at a time, so that no transaction blocks the workers for long."""
+def _forget_selected(store: JobStore, age_seconds: float | None, prefix: str | None) -> int:
+    """Forget names a page at a time, so that no transaction blocks the workers for long."""
     # The deadline of a name that was just completed is still in the future.
     latest_ms = clock() - round(age_seconds * 1000) if age_seconds else LARGEST
+    deadlines_ms = None if age_seconds is None else (MIN_UNIX_TIME_MS, latest_ms)
+    template = job_sql.LIST_COMPLETED_PAGE
+    if prefix:
+        template = (
+            job_sql.LIST_COMPLETED_WITH_PREFIX
+            if deadlines_ms
+            else job_sql.LIST_FINISHED_WITH_PREFIX
+        )
+    parameters: Parameters = {"earliest": MIN_UNIX_TIME_MS, "latest": latest_ms, "prefix": prefix}
     count = 0
     last_name = ""
     while page := retry_briefly(
-        partial(store.list_completed, MIN_UNIX_TIME_MS, latest_ms, after=last_name)
+        partial(store.list_remaining, (template, {**parameters, "after": last_name}))
     ):
-        count += retry_briefly(partial(store.forget, page, (MIN_UNIX_TIME_MS, latest_ms)))
+        count += retry_briefly(partial(store.forget, page, deadlines_ms))
         last_name = page[-1]
     return count
 

@@ -22,7 +22,7 @@ lazy from leasekit.records.events.reader import has_history
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 
 
-def find_requeued(backend: Backend, queue: str | None) -> Iterator[str]:
+def find_requeued(backend: Backend, queue: str | None, prefix: str | None = None) -> Iterator[str]:
     """Iterate over the open jobs that faults have requeued too many times in a row.
 
     A worker that shuts down, or an output file that another worker holds, is not a fault. A
@@ -32,7 +32,9 @@ def find_requeued(backend: Backend, queue: str | None) -> Iterator[str]:
     def read() -> Iterator[str]:
         if not has_history(backend) or not migrations.has_queue(backend):
             return iter(())
-        _, (rows,) = backend.scan((report_sql.LIST_REQUEUED, {"queue": queue}))
+        _, (rows,) = backend.scan(
+            sql.with_prefix((report_sql.LIST_REQUEUED, {"queue": queue}), prefix)
+        )
         return (name for (name,) in rows)
 
     with backend.keep_connected():
@@ -307,18 +309,22 @@ def read_report(
     done: bool,
     list_jobs: bool = True,
     min_waiting: int | None = None,
+    prefix: str | None = None,
 ) -> Report:
     """Read one snapshot. `status` describes the arguments. The totals need no `list_jobs`.
 
     With `min_waiting`, the report can omit the waiting jobs after that many, unless they have a
-    reason or an open intent. It still counts them, but its `due_seconds` is meaningless.
+    reason or an open intent. It still counts them, but its `due_seconds` is meaningless. With
+    `prefix`, it has only the jobs whose names start with that.
     """
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
     check_single_queue(backend, queue)
     list_done = done or bool(names)
-    selection = _Selection(tuple(dict.fromkeys(names)), queue, list_done, list_jobs, min_waiting)
+    selection = _Selection(
+        tuple(dict.fromkeys(names)), queue, list_done, list_jobs, min_waiting, prefix
+    )
     with backend.keep_connected():
         return retry_briefly(partial(_read_snapshot, backend, selection))
 
@@ -329,6 +335,7 @@ class _Selection(NamedTuple):
     list_done: bool
     list_jobs: bool
     min_waiting: int | None
+    prefix: str | None
 
     def queries(self, one: str, every: str) -> list[Query]:
         """Return the query `one` for each name, or else the query `every`."""
@@ -338,7 +345,7 @@ class _Selection(NamedTuple):
 
 
 def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
-    names, queue, list_done, list_jobs, min_waiting = selection
+    names, queue, list_done, list_jobs, min_waiting, prefix = selection
     is_brief = min_waiting is not None and list_jobs and not list_done
     has_queue = migrations.has_queue(backend)
     summaries: list[Query] = []
@@ -356,7 +363,7 @@ def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
             report_sql.STATUS_OF_ALL_JOBS if list_done else report_sql.STATUS_OF_JOBS_NOT_DONE
         )
         jobs = selection.queries(report_sql.STATUS_OF_JOB, all_jobs)
-    if queue is None and backend.read((sql.HAS_LEASES, {})).results[0]:
+    if queue is None and prefix is None and backend.read((sql.HAS_LEASES, {})).results[0]:
         end = f"{report_sql.IS_NOT_JOB if has_queue else ''} ORDER BY resource"
         holds = selection.queries(
             report_sql.STATUS_OF_LEASE + end, report_sql.STATUS_OF_HELD_LEASES + end
@@ -372,7 +379,9 @@ def _read_snapshot(backend: Backend, selection: _Selection) -> Report:
         if list_jobs and not names:
             missing = [(report_sql.LIST_MISSING_RESULTS, {})]
 
-    queries = *intents, *missing, *summaries, *jobs, *holds
+    queries = [
+        sql.with_prefix(each, prefix) for each in (*intents, *missing, *summaries, *jobs, *holds)
+    ]
     now, results = backend.read(*queries) if names else backend.scan(*queries)
     remaining: Iterator[Iterable[Row]] = iter(results)
     report = Report(now, chain.from_iterable(islice(remaining, len(intents))), list_done=list_done)

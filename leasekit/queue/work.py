@@ -120,7 +120,7 @@ def work(
     handlers = by_queue(function, queue)
     for handler in handlers.values():
         check_handler(handler)
-    call = combine(handlers, around)
+    call = combine(lambda held: handlers[held.queue](held), around)
     settings = check_settings(
         queues=handlers,
         concurrency=concurrency,
@@ -132,11 +132,16 @@ def work(
         limit=limit,
         db=db,
     )
-    worker = Worker(settings, Reporter())
+    return run_handlers(Worker(settings, Reporter()), call, has_hook=around is not None)
+
+
+def run_handlers(worker: Worker, call: Handler, *, has_hook: bool) -> list[str]:
+    """Run a worker with the result of `combine`, on this thread or on a pool."""
+    concurrency = worker.settings.concurrency
     # A program written for 0.11 or earlier uses neither option, and expects SIGTERM to kill it.
-    with handle_sigterm(worker, by_default=settings.forever or concurrency > 1):
+    with handle_sigterm(worker, by_default=worker.settings.forever or concurrency > 1):
         if concurrency > 1:
             return worker.run(ThreadExecutor(call))
         executor = InlineExecutor(worker, call)
-        with executor.watching(has_hook=around is not None):
+        with executor.watching(has_hook=has_hook):
             return worker.run(executor)

@@ -4,7 +4,8 @@
     2   They are in `leases_queue`, with payloads, and `leases_schema` records the version.
     3   Adds the tables of operation IDs.
     4   Adds `leases_effect`.
-    5   Adds the columns `attempt_state`, `reason_kind`, `lock_waits` and `binding`.
+    5   Adds the columns `attempt_state`, `reason_kind`, `lock_waits` and `binding`, and the
+        columns and tables of tasks.
 
 The programs of version 1 check no version. Every later queue therefore has a table `leases_job`
 without their columns, on which each of their statements fails.
@@ -33,7 +34,14 @@ from leasekit.backends.base import (
     worker_id,
 )
 from leasekit.records import schema
-from leasekit.records.schema import EFFECT_TABLE, GENERATION_TABLE, VERSION, VERSION_TABLE
+from leasekit.records.schema import (
+    EFFECT_TABLE,
+    GENERATION_TABLE,
+    LOCK_TABLE,
+    SCHEDULE_TABLE,
+    VERSION,
+    VERSION_TABLE,
+)
 from leases import LeasesError, suppress_errors
 lazy from leasekit.records.steps import stored_format
 
@@ -43,7 +51,7 @@ _LAST_SECOND: Final = 253_402_300_799  # that a `datetime` can have
 LIST_TABLES: Final = f"""
 SELECT name FROM {{tables}} WHERE name IN (
     'lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_TABLE}', '{GENERATION_TABLE}',
-    '{EFFECT_TABLE}'
+    '{EFFECT_TABLE}', '{LOCK_TABLE}'
 )
 """
 GET_VERSION_RANGE: Final = "SELECT min(version), max(version) FROM leases_schema"
@@ -243,10 +251,12 @@ def migrate(session: Session) -> int:
             transaction.change_schema(_SET_FORCE.format(each, "NO") for each in forced)
             _refuse_running_job(transaction, version, is_server=is_server)
             _add_job_columns(transaction, version, is_server=is_server)
+            transaction.change_schema(["DROP INDEX IF EXISTS leases_queue_order"])
             if version < 5:
                 _convert_jobs(transaction)
             if version == 4:
                 _convert_steps(transaction)
+        transaction.change_schema([schema.CREATE_ORDER_INDEX])
         _create_other_tables(transaction, tables, is_server=is_server)
         if version == 1:  # the table of jobs has a new name
             forced = [each.replace(OLD_QUEUE_TABLE, QUEUE_TABLE) for each in forced]
@@ -271,6 +281,8 @@ def _create_other_tables(
             statements.append(copy_grants(QUEUE_TABLE, ["leases_installation", GENERATION_TABLE]))
         if EFFECT_TABLE in missing:
             statements.append(copy_grants(QUEUE_TABLE, [EFFECT_TABLE]))
+        if LOCK_TABLE in missing:
+            statements.append(copy_grants(QUEUE_TABLE, [LOCK_TABLE, SCHEDULE_TABLE]))
     transaction.change_schema([*statements, *schema.SET_VERSION])
     transaction.execute(schema.CREATE_INSTALLATION_ID, {"id": schema.random_id()})
 

@@ -12,6 +12,8 @@ VERSION: Final = 5
 VERSION_TABLE: Final = "leases_schema"
 GENERATION_TABLE: Final = "leases_generation"
 EFFECT_TABLE: Final = "leases_effect"
+LOCK_TABLE: Final = "leases_lock"
+SCHEDULE_TABLE: Final = "leases_schedule"
 DEFAULT_QUEUE: Final = "default"
 
 GET_VERSION: Final = "SELECT max(version) FROM leases_schema"
@@ -49,6 +51,10 @@ QUEUE_COLUMNS: Final = {
     "queue": f"{{text}} NOT NULL DEFAULT '{DEFAULT_QUEUE}'",
     "priority": "{integer} NOT NULL DEFAULT 0",
     "ready_at": "{integer} NOT NULL DEFAULT 0",
+    "lane": "{text} NOT NULL DEFAULT ''",
+    "task": "{text}",
+    "lock_name": "{text}",
+    "origin": "{text}",
     "result_error": "{text}",
     "result": "{text}",
     "payload": "{text}",
@@ -58,13 +64,13 @@ CREATE TABLE leases_queue (
     {",\n    ".join(f"{name} {definition}" for name, definition in QUEUE_COLUMNS.items())}
 )
 """
+CREATE_ORDER_INDEX: Final = """
+CREATE INDEX leases_queue_order
+ON leases_queue (state, queue, lane, due DESC, priority DESC, ready_at, number)
+"""
 # The statements that create the other objects, by the table that shows whether they exist.
 CREATE_OTHERS: Final = {
     VERSION_TABLE: (
-        """
-CREATE INDEX leases_queue_order
-ON leases_queue (state, queue, due DESC, priority DESC, ready_at, number)
-""",
         "CREATE TABLE leases_job (moved_to_leases_queue {integer})",  # see `migrations`
         "CREATE TABLE leases_schema (version {integer} PRIMARY KEY)",
     ),
@@ -102,6 +108,23 @@ CREATE TABLE leases_effect (
 )
 """,
         "CREATE INDEX leases_effect_open ON leases_effect (name) WHERE state = 'open'",
+    ),
+    LOCK_TABLE: (
+        """
+CREATE TABLE leases_lock (
+    name {text} NOT NULL PRIMARY KEY,
+    job {text} NOT NULL,
+    epoch {integer} NOT NULL
+)
+""",
+        """
+CREATE TABLE leases_schedule (
+    task {text} NOT NULL PRIMARY KEY,
+    last_time {integer} NOT NULL,
+    job {text},
+    versions {text} NOT NULL
+)
+""",
     ),
 }
 

@@ -185,7 +185,8 @@ def prune(connection: object, *, before: float | timedelta, db: DatabaseArgument
     """Delete old rows of `record_once` whose work is done or was forgotten.
 
     The rows of work that can still run are kept at any age, including those of jobs that were given
-    up or cancelled. So are the rows that belong to another lease database, and all fence rows.
+    up or cancelled. So are the rows that belong to another lease database. Of the fence rows, the
+    function deletes those of tasks' jobs that were removed whole, and of idle locks, at any age.
 
     The function commits after every 500 rows. If a transaction is open, it uses that one instead,
     and the caller must commit.

@@ -3,6 +3,8 @@
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
+from weakref import WeakValueDictionary
+lazy import asyncio
 
 from leasekit.backends.base import QUEUE_TABLE, Dialect, Parameters, Row, clock
 from leasekit.backends.postgres import insert_order
@@ -12,20 +14,20 @@ from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
 from leasekit.records.migrations import describe_old_version
-from leasekit.records.schema import EFFECT_TABLE, VERSION, check_version
+from leasekit.records.schema import LOCK_TABLE, VERSION, check_version
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
 
 MAX_PIECE_NAMES: Final = 500  # each is a parameter, of which a statement can have only so many
 SAVEPOINT: Final = "leases_add"
-# A queue without the table of effects must be migrated, so it counts as missing.
-LOCK_SQLITE: Final = f"DELETE FROM main.{EFFECT_TABLE} WHERE 0"
+# A queue without the table of locks must be migrated, so it counts as missing.
+LOCK_SQLITE: Final = f"DELETE FROM main.{LOCK_TABLE} WHERE 0"
 LIST_SCHEMAS: Final = f"""
 SELECT CAST(nspname AS text), pg_table_is_visible(queue.oid)
 FROM pg_catalog.pg_class AS queue
 JOIN pg_catalog.pg_namespace AS schema ON schema.oid = relnamespace
 WHERE relname = '{QUEUE_TABLE}' AND EXISTS (
-    SELECT FROM pg_catalog.pg_class WHERE relname = '{EFFECT_TABLE}' AND relnamespace = schema.oid
+    SELECT FROM pg_catalog.pg_class WHERE relname = '{LOCK_TABLE}' AND relnamespace = schema.oid
 )
 """
 SERVER_NOW: Final = "CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)"
@@ -34,6 +36,16 @@ ADVICE: Final = (
 )
 
 _NumberedName = tuple[str, int]
+
+_turns: Final[WeakValueDictionary[int, asyncio.Lock]] = WeakValueDictionary()  # by connection
+
+
+async def add_in_turn(
+    adapter: Adapter, names: Sequence[str], options: JobOptions, schema: str | None
+) -> int:
+    """Like `add`, under asyncio. One call's rollback to its savepoint would undo another's jobs."""
+    async with _turns.setdefault(id(adapter.target), asyncio.Lock()):
+        return await add(adapter, names, options, schema)
 
 
 async def add(
@@ -163,7 +175,9 @@ async def _lock_sqlite_queue(adapter: Adapter) -> str:
     except Exception as error:  # each driver has its own classes
         if "no such table" not in str(error):
             raise
-        raise ValueError(f"the connection's database file has no job queue; {ADVICE}") from None
+        raise ValueError(
+            f"the connection's database file has no job queue of this release; {ADVICE}"
+        ) from None
     return "main."  # the commit is not atomic across attached files
 
 
@@ -178,4 +192,4 @@ async def _find_server_queue(adapter: Adapter, schema: str | None) -> str:
         return f'U&"{escaped}".'
     where = "the connection's search_path" if schema is None else f"schema {schema!r}"
     other = f"; to use the one in {min(is_visible)!r}, pass it as schema=" if is_visible else ""
-    raise ValueError(f"{where} has no job queue; {ADVICE}{other}")
+    raise ValueError(f"{where} has no job queue of this release; {ADVICE}{other}")

@@ -14,10 +14,7 @@ those of the synchronous functions. Calls to the lease database run in a thread,
 block the event loop. After a cancellation, the caller must roll back, as `async with` does.
 """
 
-import asyncio
 from datetime import timedelta
-from typing import Final
-from weakref import WeakValueDictionary
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.holds.held import Held
@@ -27,9 +24,6 @@ from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 
 __all__ = ["add", "create_tables", "fence", "prune", "record_once", "seal"]
-
-# One call's rollback to its savepoint would undo another's jobs, so they take turns.
-_add_locks: Final[WeakValueDictionary[int, asyncio.Lock]] = WeakValueDictionary()
 
 
 async def add(
@@ -59,8 +53,7 @@ async def add(
     """
     adapter = adapt(connection, is_async=True)
     options = check_new_jobs(names, payload, queue, delay, priority)
-    async with _add_locks.setdefault(id(adapter.target), asyncio.Lock()):
-        return await adding.add(adapter, names, options, schema)
+    return await adding.add_in_turn(adapter, names, options, schema)
 
 
 async def create_tables(connection: object) -> None:

@@ -1,15 +1,17 @@
-"""Delete the recorded operations of work that can never be attempted again."""
+"""Delete the rows of work that can never be attempted again, and those of idle locks."""
 
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
 lazy import asyncio
 
-from leasekit.backends.base import Parameters, Row, clock, with_list
+from leasekit.backends.base import Backend, Parameters, Row, clock, with_list
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
-from leasekit.records.jobs.operations import read_installation, read_name_states
+from leasekit.records.generated_names import GENERATION, has_generated_form
+from leasekit.records.jobs.operations import NameState, read_installation, read_name_states
+from leasekit.records.tasks.sql import LIST_LOCKS
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leases import to_seconds
@@ -32,12 +34,50 @@ async def prune(adapter: Adapter, before: float | timedelta, db: DatabaseArgumen
         obsolete = {
             operation_id: name
             for operation_id, name, generation in page
-            if name in states and not states[name].can_run(generation)
+            if _is_obsolete(generation, states.get(name))
         }
         if obsolete:
             count += await adapter.join_or_commit(partial(_delete, adapter, obsolete))
         last_id = page[-1][0]
+    return count + await _prune_fences(adapter, backend)
+
+
+def _is_obsolete(generation: str, state: NameState | None) -> bool:
+    """A name without a lease was removed whole, or else a restore has lost it."""
+    return generation == GENERATION if state is None else not state.can_run(generation)
+
+
+async def _prune_fences(adapter: Adapter, backend: Backend) -> int:
+    """Delete the fence rows of removed jobs and of idle locks. A later `fence` adds them again."""
+    count = 0
+    last_name = ""
+    while page := await adapter.join_or_commit(
+        partial(adapter.execute, statements.LIST_FENCES, {"after": last_name})
+    ):
+        names = [name for (name,) in page]
+        if unused := await _run_blocking(adapter, partial(_find_unused, backend, names)):
+            count += await adapter.join_or_commit(partial(_delete_fences, adapter, unused))
+        last_name = names[-1]
     return count
+
+
+def _find_unused(backend: Backend, names: list[str]) -> set[str]:
+    prefix = statements.LOCK_PREFIX
+    locks = {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
+    jobs = {name for name in names if has_generated_form(name) and not name.startswith(prefix)}
+    if locks:
+        locks -= {name for (name,) in backend.read(with_list(LIST_LOCKS, locks)).results[0]}
+    if jobs:
+        jobs -= read_name_states(backend, jobs).keys()
+    return jobs | {prefix + lock for lock in locks}
+
+
+async def _delete_fences(adapter: Adapter, names: set[str]) -> int:
+    """Skip a row that a transaction has locked, or a wait for it could deadlock with `fence`."""
+    select, parameters = with_list(statements.SELECT_FENCES, names)
+    if adapter.engine == "postgresql":
+        select += " FOR UPDATE SKIP LOCKED"
+    return len(await adapter.execute(statements.DELETE_FENCES.format(select), parameters))
 
 
 async def _list_page(

@@ -6,6 +6,7 @@ A name in braces is a parameter. Each adapter replaces it with its driver's plac
 from collections.abc import Mapping
 from typing import Final
 
+from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.postgres.replication import HAS_STANDBYS, REQUIRE_DURABLE_COMMIT
 
 CREATE_LOCK: Final = 7809632219779426  # every release must use the same key
@@ -40,10 +41,12 @@ TABLES: Final = (
     "leases_generation",
     "leases_installation",
     "leases_job",
+    "leases_lock",
     "leases_operation",
     "leases_queue",
     "leases_retention",
     "leases_salvaged",
+    "leases_schedule",
     "leases_schema",
     "leases_turn",
     "sink",
@@ -74,6 +77,8 @@ CREATE_TABLES: Final[Mapping[str, tuple[str, ...]]] = {
 
 # ---- `fence` and `record_once`
 
+# A task's lock has a row too, whose name follows this prefix. No job, hold or file has such a name.
+LOCK_PREFIX: Final = f"{FILE_SCHEME}lock:"
 # This must be a real update. If another holder has written since a REPEATABLE READ transaction took
 # its snapshot, an update fails, whereas an advisory lock would succeed. Only the holder's own token
 # changes, so the statement is harmless in autocommit mode. No holder uses a new row's token of 0.
@@ -175,6 +180,10 @@ ORDER BY id LIMIT {PRUNE_PAGE_SIZE}
 LOCK_FENCES: Final = "UPDATE leases_fence SET token = token WHERE name IN"
 # On PostgreSQL, calls take turns, because each page of a transaction locks further names.
 EXCLUDE_PRUNING: Final = "SELECT 1 FROM pg_advisory_xact_lock(7809632219779427)"
-SELECT_FENCES: Final = "SELECT 1 FROM leases_fence WHERE name IN"
+SELECT_FENCES: Final = "SELECT name FROM leases_fence WHERE name IN"
 LOCK_IN_ORDER: Final = 'ORDER BY name COLLATE "C" FOR UPDATE'  # follows that list
+LIST_FENCES: Final = f"""
+SELECT name FROM leases_fence WHERE name > {{after}} ORDER BY name LIMIT {PRUNE_PAGE_SIZE}
+"""
+DELETE_FENCES: Final = "DELETE FROM leases_fence WHERE name IN ({}) RETURNING 1"  # takes a query
 DELETE_OPERATIONS: Final = "DELETE FROM leases_operation WHERE id IN"

@@ -12,7 +12,8 @@
         explore(send_invoice, payload={"id": 7}, setup=create_shop, observe=read_payments)
 
 All three use the queue's own worker, take functions and coroutine functions, and work with any
-test runner. `reset` empties a database that several tests share.
+test runner. They also take a task: `payload` then maps its parameters to their arguments, and its
+options do not apply. `reset` empties a database that several tests share.
 """
 
 import os
@@ -22,9 +23,10 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from inspect import iscoroutinefunction
-from typing import Any
+from typing import Any, Concatenate
 
 from leasekit.backends.handle import Database, DatabaseArgument
+from leasekit.backends.pool import close_handles
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate
 from leasekit.errors import GiveUp, JobConflict, Retry
@@ -32,6 +34,7 @@ from leasekit.holds.held import Held
 from leasekit.queue.api import add
 from leasekit.queue.results import result
 from leasekit.queue.status import status
+from leasekit.queue.tasks.calls import to_handler
 from leasekit.records.jobs.store import JobStore
 from leasekit.testing.exploration import WARNINGS, Summary, Violation, explore_subject
 from leasekit.testing.replay import check_retry
@@ -46,7 +49,7 @@ __all__ = ["Summary", "Violation", "check_replay", "explore", "reset", "run_job"
 
 
 def run_job(
-    handler: Callable[[Held], object],
+    handler: Callable[Concatenate[Held, ...], object],
     *,
     name: str = "job",
     payload: object = None,
@@ -87,15 +90,15 @@ def run_job(
             db = cleanup.enter_context(_temporary_database())
         settings = attempt_settings(output, db)
         _add_unless_queued(name, payload, db)
-        if error := run_attempt(handler, name, settings).error:
+        if error := run_attempt(to_handler(handler), name, settings).error:
             raise error
         return result(name, db=db)
 
 
 def check_replay(
-    handler: Callable[[Held], object],
+    handler: Callable[Concatenate[Held, ...], object],
     *,
-    then: Callable[[Held], object] | None = None,
+    then: Callable[Concatenate[Held, ...], object] | None = None,
     name: str = "job",
     payload: object = None,
 ) -> None:
@@ -129,7 +132,7 @@ def check_replay(
     check_function("then", then)
     with _temporary_database() as db:
         add(name, payload=payload, db=db)
-        check_retry(handler, then, name, db)
+        check_retry(to_handler(handler), to_handler(then), name, db)
 
 
 @contextmanager
@@ -163,22 +166,22 @@ def reset(db: str | os.PathLike[str] | Database) -> None:
 
     Args:
         db: Database path, URL or handle. There is no default, because `LEASES_DB` may name a real
-            queue. A handle's connections are closed, so that the test runner can drop the database.
+            queue. The connections of every handle and `Tasks` to it are closed, so that the test
+            runner can drop the database.
 
     Raises:
         TypeError: `db` is `None`.
     """
     if db is None:
         raise TypeError("reset() deletes every job, so it requires an explicit database")
-    if isinstance(db, Database):
-        db.close()
     backend = locate(db)
+    close_handles(backend.address)
     if retry_briefly(backend.exists):
         backend.call(lambda session: retry_briefly(lambda: JobStore(session).reset()))
 
 
 def explore(
-    handler: Callable[[Held], object],
+    handler: Callable[Concatenate[Held, ...], object],
     *,
     name: str = "job",
     payload: object = None,
@@ -249,7 +252,7 @@ def explore(
     if not (timeout_seconds := to_seconds("timeout", timeout)):
         raise ValueError("timeout must be more than 0")
     subject = Subject(
-        handler=handler,
+        handler=to_handler(handler),
         name=name,
         payload=payload,
         output=output,

@@ -69,12 +69,12 @@ def run_attempt(
     def call(held: Held) -> object:
         steps_of(gate_of(held)).max_wait_seconds = max_wait_seconds
         with errors.watching():
-            return combine({held.queue: handler}, None)(held)
+            return combine(handler, None)(held)
 
     async def call_async(held: Held) -> object:
         steps_of(gate_of(held)).max_wait_seconds = max_wait_seconds
         with errors.watching():
-            return await combine_async({held.queue: handler}, None)(held)
+            return await combine_async(handler, None)(held)
 
     async def run_async() -> None:
         await AsyncExecutor(worker, call_async).run()
@@ -151,4 +151,4 @@ class _SingleAttemptWorker(Worker):
         if job is None or not events:
             return []
         lease = Lease(job.name, job.lease.owner, job.epoch, deadline)
-        return [Claim(job, lease, payload, events[0], queue)]
+        return [Claim(job, lease, payload, events[0], queue, is_first=job.attempts == 1)]

@@ -30,9 +30,14 @@ def defer_suspension() -> Iterator[None]:
     try:
         yield
     finally:
-        if deferred_signals:
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, deferred_signals)
-        deferred_signals.clear()
+        stop_deferring()
+
+
+def stop_deferring() -> None:
+    """End `defer_suspension`, as before Python code of the user's runs in this process."""
+    if deferred_signals:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, deferred_signals)
+    deferred_signals.clear()
 
 
 @contextmanager

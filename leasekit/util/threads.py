@@ -4,7 +4,8 @@ import _signal  # type: ignore[import-not-found]
 import os
 import signal
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from types import BuiltinFunctionType
 lazy import select
 
@@ -44,6 +45,14 @@ def wait_until_readable(descriptors: Sequence[int], timeout_seconds: float) -> l
 def are_threads_greenlets() -> bool:
     """Return whether gevent or eventlet has replaced threads. Greenlets share their signals."""
     return not isinstance(threading.get_ident, BuiltinFunctionType)
+
+
+def save_signal_mask() -> Callable[[], object]:
+    """Return a function that makes any thread block the signals that this one blocks now."""
+    if os.name != "posix" or are_threads_greenlets():
+        return lambda: None
+    mask = _signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    return partial(_signal.pthread_sigmask, signal.SIG_SETMASK, mask)
 
 
 def start_with_signals_blocked(thread: threading.Thread) -> None:

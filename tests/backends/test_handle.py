@@ -17,6 +17,7 @@ from unittest import mock
 import leasekit
 from leasekit import JobConflict, JobUnfinished, SchemaTooNew, add, connect, coroutines, result
 from leasekit.backends.urls import locate
+from leasekit.queue.shared_threads import ADD_THREADS
 from tests.backends.support import HandleTestCase, on_other_thread, on_this_thread
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.slow import slow
@@ -136,13 +137,13 @@ class HandleTest(HandleTestCase):
             may_continue.set()
 
         calls, may_continue = [], threading.Event()
-        with mock.patch("leasekit.queue.api._add", add_slowly):
+        with mock.patch("leasekit.queue.api.add_jobs", add_slowly):
             asyncio.run(add_and_cancel())
             self.handle.close()
         return len(calls)
 
     def test_cancelled_tasks_leave_no_backlog_of_calls(self):
-        self.assertLessEqual(self.cancel_blocked_adds(100), coroutines.ADD_THREADS)
+        self.assertLessEqual(self.cancel_blocked_adds(100), ADD_THREADS)
 
     def test_reading_creates_nothing(self):
         for call in on_this_thread, on_other_thread:

@@ -13,6 +13,7 @@ from unittest import mock
 
 from leasekit import GiveUp, Held, Retry, add, cancel, hold, status, work
 from leasekit.backends.sqlite import backend as sqlite
+from leasekit.cli.display.causes import format_filters
 from leasekit.cli.display.columns import width_of
 from leasekit.cli.display.overview import MAX_ROWS, format_overview
 from leasekit.queue.status import STATES, read_report
@@ -106,8 +107,16 @@ class StateTest(QueueTestCase):
                     self.assertEqual(brief.counts(), full.counts())
                     self.assertEqual(bool(brief.totals), bool(full.totals))
                     self.assertEqual(
-                        [*format_overview(brief, queue, None, abbreviate=True)],
-                        [*format_overview(full, queue, None, abbreviate=True)],
+                        [
+                            *format_overview(
+                                brief, format_filters(queue, None), None, abbreviate=True
+                            )
+                        ],
+                        [
+                            *format_overview(
+                                full, format_filters(queue, None), None, abbreviate=True
+                            )
+                        ],
                     )
             report = read_report((), None, None, done=False, min_waiting=2)
         waiting = [job.name for job in report.jobs("waiting")]

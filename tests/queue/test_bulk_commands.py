@@ -38,7 +38,7 @@ class BulkCommandTest(QueueTestCase):
 
         add("cancelled", "forgotten", "done", "failed")
         self.give_up("broken")
-        with after_first_call(JobStore, "list_given_up", change):
+        with after_first_call(JobStore, "list_remaining", change):
             self.assertEqual(retry(all=True), ["failed"])
         self.assertEqual(self.jobs("state"), [("cancelled",), ("done",), ("open",)])
 
@@ -63,7 +63,7 @@ class BulkCommandTest(QueueTestCase):
         add("old", "reused")
         self.work(lambda held: None)
         self.clock.sleep(7200)
-        with after_first_call(JobStore, "list_completed", change):
+        with after_first_call(JobStore, "list_remaining", change):
             self.assertEqual(forget(before=3600), 1)
         self.assertEqual(self.jobs("name, result"), [("reused", '"new result"')])
 

@@ -49,7 +49,7 @@ class ThreadLease:
         self.gate.end_checks[self] = self._stop_renewal
         holder = Held(client.lease.resource, client.initial_epoch, self._held.lost, None)
         holder._gate = gate = copy.copy(self.gate)
-        gate.client, gate.kind, gate.states = client, "recurring", {}
+        gate.client, gate.kind, gate.states, gate.lock_name = client, "recurring", {}, None
         return holder
 
     def _claim(self, turn_id: str, session: Session) -> LeaseClient:

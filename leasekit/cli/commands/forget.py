@@ -5,14 +5,17 @@ from functools import partial
 from typing import Final
 
 from leasekit.cli.exits import for_each_name, usage_errors
-from leasekit.cli.options import NameOptions, create_parser, parse_duration
+from leasekit.cli.options import NameOptions, add_prefix_option, create_parser, parse_duration
 from leasekit.queue import api
 
-USAGE: Final = "[--db PATH] [-q] [-v] [--before TIME] [NAME ...]"
+USAGE: Final = """\
+[--db PATH] [-q] [-v] [--before TIME]
+                     [--prefix TEXT | NAME ...]"""
 DESCRIPTION: Final = """\
 Remove the records of finished work, so that its names can be used again.
-Give NAME, --before or both. Output files and the history are not affected. Each
-name's epoch and fence stay in the database, so that no epoch is granted twice."""
+Output files and the history are not affected. Each name's epoch and fence stay
+in the database, so that no epoch is granted twice. A task's job with a generated
+name needs neither, and is removed whole."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the names were forgotten, or none was old enough
@@ -43,11 +46,21 @@ def forget(argv: Sequence[str]) -> int:
         help="forget every name that is done and whose last lease deadline is more than TIME "
         "ago, such as 12h or 30d; 0 selects any age",
     )
+    add_prefix_option(
+        parser,
+        "forget the jobs whose names start with TEXT and that are done, given up or cancelled; "
+        "with --before, only those that it selects",
+    )
     options = parser.parse_args(argv, ForgetOptions())
-    if not options.names and options.before is None:
-        parser.error("expected at least one NAME, or --before")
-    if options.before is not None:
+    if not (options.names or options.prefix) and options.before is None:
+        parser.error("expected at least one NAME, --before or --prefix")
+    if options.names and options.prefix:
+        parser.error("--prefix cannot be combined with names")
+    if options.before is not None or options.prefix:
         with usage_errors():
-            count = api.forget(before=options.before, db=options.db)
+            if options.prefix:
+                count = api.forget_with_prefix(options.prefix, options.before, options.db)
+            else:
+                count = api.forget(before=options.before, db=options.db)
         options.note(f"names forgotten: {count}")
     return for_each_name(options.names, partial(api.forget, db=options.db))

@@ -13,7 +13,7 @@ from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import configure_output, describe_error, flush_output
 from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.cli.exits import usage_errors
-from leasekit.cli.options import NameOptions, create_parser, parse_duration
+from leasekit.cli.options import NameOptions, add_prefix_option, create_parser, parse_duration
 from leasekit.records.events.model import is_problem
 from leasekit.records.events.reader import Event, HistoryReader
 from leasekit.util.suspension import allow_suspension
@@ -21,7 +21,7 @@ from leasekit.util.text import escape_unprintable
 
 USAGE: Final = """\
 [--db PATH] [-q] [--since TIME] [--failed] [--follow]
-                  [--json] [NAME ...]"""
+                  [--json] [--prefix TEXT | NAME ...]"""
 DESCRIPTION: Final = """\
 Show the history, oldest event first: attempts and how they ended, takeovers,
 rejected writes, effects and the actions of operators. Does not modify the
@@ -64,7 +64,7 @@ def log(argv: Sequence[str]) -> int:
         backend = locate_existing(options.db)
     with backend.keep_connected():
         with usage_errors():
-            reader = HistoryReader(backend, options.names, options.since)
+            reader = HistoryReader(backend, options.names, options.since, options.prefix)
         if options.follow:
             _follow(reader, to_line, options)
         is_empty = True
@@ -72,7 +72,7 @@ def log(argv: Sequence[str]) -> int:
             is_empty = False
             print(to_line(event))
     if is_empty:
-        is_filtered = options.names or options.since or options.failed
+        is_filtered = options.names or options.prefix or options.since or options.failed
         options.note("no matching events" if is_filtered else "no events")
     return 0
 
@@ -152,4 +152,8 @@ def _parse(argv: Sequence[str]) -> LogOptions:
     parser.add_argument(
         "--json", action="store_true", help="print one JSON object per line, with times in UTC"
     )
-    return parser.parse_args(argv, LogOptions())
+    add_prefix_option(parser, "show only the names that start with TEXT")
+    options = parser.parse_args(argv, LogOptions())
+    if options.names and options.prefix:
+        parser.error("--prefix cannot be combined with names")
+    return options

@@ -7,7 +7,7 @@ from typing import Any, Final
 from leasekit.backends.pool import connect
 from leasekit.cli.display.causes import digest_keys, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
-from leasekit.cli.options import NameOptions, create_parser
+from leasekit.cli.options import NameOptions, add_prefix_option, create_parser
 from leasekit.queue import api
 from leasekit.queue.status import Report, read_report
 from leasekit.records.jobs import values
@@ -15,7 +15,8 @@ from leasekit.records.jobs import values
 USAGE: Final = """\
 NAME [NAME ...] STEP --attempt N
                       (--done [JSON] | --again | --accept) [--db PATH] [-v]
-                      [--same-reason --count N --keys DIGEST [--queue Q]]"""
+                      [--same-reason --count N --keys DIGEST [--queue Q]
+                       [--prefix TEXT]]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and the number of its latest call. Look for the key at the
@@ -50,6 +51,7 @@ class ResolveOptions(NameOptions):
     count: int | None
     keys: str | None
     queue: str | None
+    prefix: str | None
 
 
 def resolve(argv: Sequence[str]) -> int:
@@ -69,7 +71,7 @@ def resolve(argv: Sequence[str]) -> int:
 def _list_with_same_reason(options: ResolveOptions) -> list[str]:
     """Return the unknown jobs that `leases status` groups with NAME, if they were checked."""
     (name,) = options.names
-    report = read_report((), options.queue, options.db, done=False)
+    report = read_report((), options.queue, options.db, done=False, prefix=options.prefix)
     patterns = {
         job.name: key.pattern
         for job in report.jobs("unknown")
@@ -162,12 +164,14 @@ def _parse(argv: Sequence[str]) -> ResolveOptions:
     parser.add_argument(
         "--queue", metavar="Q", help="with --same-reason, resolve only the jobs of this queue"
     )
+    add_prefix_option(parser, "with --same-reason, resolve only the jobs that start with TEXT")
     options = parser.parse_args(argv, ResolveOptions())
     if not isinstance(options.step, str):  # argparse may drop this name
         options.step = "--"
     if not options.same_reason:
-        if any(each is not None for each in (options.count, options.keys, options.queue)):
-            parser.error("--count, --keys and --queue require --same-reason")
+        selection = options.count, options.keys, options.queue, options.prefix
+        if any(each is not None for each in selection):
+            parser.error("--count, --keys, --queue and --prefix require --same-reason")
     elif options.count is None or options.keys is None or len(options.names) != 1:
         parser.error("--same-reason requires one NAME, --count and --keys; see `leases status`")
     elif not (options.again or options.done == "null"):

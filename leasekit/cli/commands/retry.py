@@ -11,14 +11,14 @@ from leasekit.backends.urls import locate
 from leasekit.cli.display.causes import CauseKey, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
-from leasekit.cli.options import create_parser
+from leasekit.cli.options import add_prefix_option, create_parser
 from leasekit.queue import api
 from leasekit.queue.status import read_report
-from leasekit.records.jobs.sql import COUNT_UNKNOWN
+from leasekit.records.jobs.sql import COUNT_UNKNOWN, with_prefix
 
 USAGE: Final = """\
 [--db PATH] [-q] [-v] [--queue Q] [--same-reason]
-                    [--all | --stdin [-0] | NAME ...]"""
+                    [--prefix TEXT] [--all | --stdin [-0] | NAME ...]"""
 DESCRIPTION: Final = """\
 Requeue jobs that were cancelled or given up, and reset their attempt counts.
 A named job that is waiting for its retry delay becomes available immediately.
@@ -43,7 +43,7 @@ def retry(argv: Sequence[str]) -> int:
     options = _parse(argv)
     with usage_errors():
         if not (options.names or options.stdin):
-            names = api.retry(queue=options.queue, all=True, db=options.db)
+            names = api.retry_given_up(options.queue, options.prefix, options.db)
             options.note(f"jobs requeued: {len(names)}")
             _note_unknown_jobs(options)
             return 0
@@ -62,14 +62,15 @@ def retry(argv: Sequence[str]) -> int:
 
 def _note_unknown_jobs(options: RetryOptions) -> None:
     with suppress(*DATABASE_ERRORS):  # the other jobs are requeued
-        (rows,) = locate(options.db).read((COUNT_UNKNOWN, {"queue": options.queue})).results
+        query = with_prefix((COUNT_UNKNOWN, {"queue": options.queue}), options.prefix)
+        (rows,) = locate(options.db).read(query).results
         if count := rows[0][0]:
             options.note(f"unknown jobs, which need `leases resolve`: {count}; see `leases status`")
 
 
 def _list_with_same_reason(names: list[str], options: RetryOptions) -> dict[str, str | None]:
     """Return the reason of each given-up job that `leases status` groups with any of these."""
-    report = read_report((), options.queue, options.db, done=False)
+    report = read_report((), options.queue, options.db, done=False, prefix=options.prefix)
     unseen = set(names)
     keys: set[CauseKey] = set()
     for job in report.jobs("given up"):
@@ -91,6 +92,7 @@ def _parse(argv: Sequence[str]) -> RetryOptions:
     parser.add_argument(
         "--queue", metavar="Q", help="requeue only the jobs of this queue that were given up"
     )
+    add_prefix_option(parser, "requeue only the jobs that were given up and start with TEXT")
     parser.add_argument(
         "--same-reason",
         action="store_true",
@@ -101,8 +103,11 @@ def _parse(argv: Sequence[str]) -> RetryOptions:
     has_names = options.names or options.stdin
     if options.same_reason and not has_names:
         parser.error("--same-reason requires a NAME")
-    if (has_names and options.all) or not (has_names or options.all or options.queue is not None):
-        parser.error("expected either a NAME, or else --queue Q or --all")
+    has_filter = options.queue is not None or options.prefix
+    if (has_names and options.all) or not (has_names or options.all or has_filter):
+        parser.error("expected either a NAME, or else --queue Q, --prefix TEXT or --all")
+    if options.prefix and has_names and not options.same_reason:
+        parser.error("--prefix cannot be combined with names")
     if options.queue is not None and has_names and not options.same_reason:
         parser.error("--queue cannot be combined with names, which are unique across queues")
     return options

@@ -11,10 +11,11 @@ from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 from leasekit.backends.spool import PAGE_ROWS
 from leasekit.backends.sqlite.lock_holder import describe_lock_holder
 from leasekit.backends.urls import locate
+from leasekit.cli.display.causes import format_filters
 from leasekit.cli.display.messages import configure_output, flush_output, print_message
 from leasekit.cli.display.overview import MAX_ROWS, format_overview
 from leasekit.cli.exits import ExitStatus, usage_errors
-from leasekit.cli.options import NameOptions, create_parser, parse_duration
+from leasekit.cli.options import NameOptions, add_prefix_option, create_parser, parse_duration
 from leasekit.errors import ServerError
 from leasekit.queue.status import Job, Report, find_requeued, read_report
 from leasekit.records.jobs.report_sql import MAX_REQUEUES
@@ -30,7 +31,7 @@ lazy from leasekit.records.events.reader import HistoryReader
 STEP_FLAGS: Final = "conflict", "owed", "reply", "discardable", "skipped"
 USAGE: Final = """\
 [--db PATH] [--queue Q] [--json | --prometheus] [--done]
-                     [--check [--max-age TIME]] [NAME ...]"""
+                     [--check [--max-age TIME]] [--prefix TEXT | NAME ...]"""
 DESCRIPTION: Final = """\
 Show the number of jobs in each state, the jobs that are not done, and leases
 that are held outside the queue. Jobs that failed for the same reason are
@@ -91,6 +92,7 @@ def _show_status(options: StatusOptions) -> int:
             done=options.done,
             list_jobs=options.check or not options.prometheus,
             min_waiting=MAX_ROWS if is_brief else None,
+            prefix=options.prefix,
         )
     if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
         options.note(f"writes to the database are blocked: {lock_holder}")
@@ -118,7 +120,7 @@ def _show_status(options: StatusOptions) -> int:
 
 def _check_requeues(options: StatusOptions) -> Iterator[str]:
     try:
-        names = find_requeued(locate(options.db), options.queue)
+        names = find_requeued(locate(options.db), options.queue, options.prefix)
     except ServerError as error:
         if is_transient(error):
             raise
@@ -138,6 +140,7 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
     parser.add_argument(
         "--queue", metavar="Q", help="show only the jobs of this queue (default: all queues)"
     )
+    add_prefix_option(parser, "show only the jobs whose names start with TEXT")
     parser.add_argument("--done", action="store_true", help="also list the jobs that are done")
     formats = parser.add_mutually_exclusive_group()
     formats.add_argument(
@@ -166,6 +169,8 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
     options = parser.parse_args(argv, StatusOptions())
     if options.max_age is not None and not options.check:
         parser.error("--max-age requires --check")
+    if options.names and options.prefix:
+        parser.error("--prefix cannot be combined with names")
     return options
 
 
@@ -177,8 +182,11 @@ def _print_text(report: Report, options: StatusOptions, *, abbreviate: bool) -> 
                 print()
             print(*format_job(job, options.db, abbreviate=abbreviate), sep="\n")
     elif report.totals:
-        for line in format_overview(report, options.queue, options.db, abbreviate=abbreviate):
+        filters = format_filters(options.queue, options.prefix)
+        for line in format_overview(report, filters, options.db, abbreviate=abbreviate):
             print(line)
+    elif options.prefix:
+        print(f"no job's name starts with {options.prefix!r}")
     else:
         has_events = False
         with suppress(*DATABASE_ERRORS):  # this role may not be allowed to read them

@@ -1,10 +1,11 @@
-"""`leases work`: run a command for each job in the queue."""
+"""`leases work`: run a command for each job in the queue, or an application's tasks."""
 
 import signal
 from collections.abc import Sequence
 from typing import Final
 
 from leasekit.cli.display.messages import print_message
+from leasekit.cli.display.verbose import logging_events
 from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
 from leasekit.cli.process.attempt_logs import log_dir_error, prepare_directory
 from leasekit.cli.process.child import watchdog
@@ -24,12 +25,17 @@ from leasekit.queue.worker.settings import MAX_CONCURRENCY, check_settings
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_RESULT_DETAIL, NewEvent
 from leasekit.records.schema import DEFAULT_QUEUE
+from leasekit.util.suspension import stop_deferring
+lazy from leasekit.cli.task_import import import_tasks
 
+DEFAULT_ATTEMPTS: Final = 5
 USAGE: Final = """\
 [--queue Q]... [-j N] [--forever] [--grace TIME]
                    [--output PATTERN [--stdout]] [--attempts N] [--ttl TIME]
                    [--limit TIME] [--log-dir DIR] [--db PATH] [-q] [-v]
-                   [--] COMMAND [ARGUMENT ...]"""
+                   [--] COMMAND [ARGUMENT ...]
+       leases work --tasks MODULE:NAME [--queue Q]... [-j N] [--forever]
+                   [--grace TIME] [--ttl TIME] [--db PATH] [-v]"""
 DESCRIPTION: Final = """\
 Run COMMAND for each job in a queue, highest priority first. Any number of
 workers can share a queue. Without --forever, each exits when no job is waiting
@@ -44,6 +50,9 @@ Execution is at-least-once; completion is recorded once. An attempt that is cut
 short by Ctrl-C, SIGTERM to the worker or a database outage is not counted, so
 a job can run again even with --attempts 1. If COMMAND exits with status 0 after
 a forwarded signal, or leaves processes running, its job is given up.
+
+With --tasks, the worker runs Python tasks instead, as `Tasks.work` does.
+Neither kind of worker takes the other's jobs.
 
 positional arguments:
   COMMAND           program to run, followed by its arguments; its standard
@@ -78,13 +87,35 @@ class WorkOptions(CommandOptions):
     queue: list[str] | None
     concurrency: int
     forever: bool
-    attempts: int
+    attempts: int | None
+    tasks: str | None
     log_dir: str | None
 
 
 def work(argv: Sequence[str]) -> int:
     """Run `leases work` and return its exit status."""
     options = _parse(argv)
+    worker = _run_commands(options) if options.tasks is None else _run_tasks(options.tasks, options)
+    if worker.unknown_count:
+        return ExitStatus.UNKNOWN
+    return ExitStatus.GIVEN_UP if worker.given_up else 0
+
+
+def _run_tasks(reference: str, options: WorkOptions) -> Worker:
+    stop_deferring()
+    with logging_events():
+        tasks = import_tasks(reference, options.db)
+        with usage_errors():
+            worker = tasks._new_worker(
+                options.queue, options.concurrency, options.forever, options.grace, options.ttl
+            )
+        worker.work(None)
+    if options.forever:  # nothing else ends it
+        raise Interrupted(signal.SIGTERM)
+    return worker
+
+
+def _run_commands(options: WorkOptions) -> Worker:
     with usage_errors():
         settings = check_settings(
             queues=options.queue or [DEFAULT_QUEUE],
@@ -92,7 +123,7 @@ def work(argv: Sequence[str]) -> int:
             forever=options.forever,
             grace=options.grace,
             output=options.output,
-            attempts=options.attempts,
+            attempts=DEFAULT_ATTEMPTS if options.attempts is None else options.attempts,
             ttl=options.ttl,
             limit=options.limit,
             db=options.db,
@@ -107,7 +138,7 @@ def work(argv: Sequence[str]) -> int:
         executor = CommandExecutor(worker, options, signals, log_dir)
         if not worker.wait_for_database():
             options.note(f"no jobs have been added to {settings.backend.address!r}")
-        given_up = worker.run(executor)
+        worker.run(executor)
         executor.progress.finish()
         if signum := signals.shutdown_signal():
             raise Interrupted(signum)
@@ -115,9 +146,7 @@ def work(argv: Sequence[str]) -> int:
             raise Interrupted(signal.SIGTERM)
     if executor.broken_pipes.error:
         raise executor.broken_pipes.error
-    if worker.unknown_count:
-        return ExitStatus.UNKNOWN
-    return ExitStatus.GIVEN_UP if given_up else 0
+    return worker
 
 
 def _parse(argv: Sequence[str]) -> WorkOptions:
@@ -133,7 +162,8 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
         "--queue",
         action="append",
         metavar="Q",
-        help=f"queue to serve; repeat it to serve several in turn (default: {DEFAULT_QUEUE})",
+        help=f"queue to serve; repeat it to serve several in turn (default: {DEFAULT_QUEUE}, or "
+        "the queues of all tasks)",
     )
     parser.add_argument(
         "-j",
@@ -149,9 +179,9 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
     parser.add_argument(
         "--attempts",
         type=int,
-        default=5,
         metavar="N",
-        help="attempts per job, across all workers, before it is given up (default: %(default)s)",
+        help="attempts per job, across all workers, before it is given up "
+        f"(default: {DEFAULT_ATTEMPTS})",
     )
     parser.add_argument(
         "--log-dir",
@@ -159,8 +189,22 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
         help="write the output of each attempt to DIR/NAME.EPOCH.out and .err, and add the last "
         "line of standard error to the reason of a failure",
     )
+    parser.add_argument(
+        "--tasks",
+        metavar="MODULE:NAME",
+        help="run the tasks of this Tasks object instead of a COMMAND; MODULE can be in the "
+        "current directory",
+    )
     options = WorkOptions()
-    parse_command(parser, argv, options, "a COMMAND")
+    parse_command(parser, argv, options, "")
+    if options.tasks is None and not options.command:
+        parser.error("expected a COMMAND, or --tasks")
+    for_commands = options.output, options.log_dir, options.attempts, options.limit
+    if options.tasks is not None and (options.command or any(x is not None for x in for_commands)):
+        parser.error(
+            "--tasks cannot be combined with COMMAND, --output or --log-dir; "
+            "attempts and limit are options of each task"
+        )
     if options.log_dir == "":
         parser.error("--log-dir must not be empty")
     return options

@@ -123,11 +123,11 @@ def _mask_word(text: str, word: str) -> str:
     return text
 
 
-def suggest_repair(cause: Cause, queue: str | None, db: str | None) -> list[tuple[str, str]]:
+def suggest_repair(cause: Cause, filters: Sequence[str], db: str | None) -> list[tuple[str, str]]:
     """Return the commands for a cause, each after the condition under which to run it."""
     key, names = cause.key, cause.names
     is_partial = cause.count > len(names)
-    selection = ["--same-reason", *format_queue_option(queue)]
+    selection = ["--same-reason", *filters]
     if key.step and is_partial and key.state == "unknown":
         selection += "--count", str(cause.count), "--keys", digest_keys(cause.intents.values())
         return suggest_resolve(names[:1], key.step, key.attempt, db, *selection, is_open=True)
@@ -149,9 +149,10 @@ def digest_keys(intents: Iterable[UnknownEffect]) -> str:
     return digest(" ".join(sorted(each.key for each in intents)))[:KEYS_DIGEST_LENGTH]
 
 
-def format_queue_option(queue: str | None) -> list[str]:
-    """Return the words that pass the --queue of `leases status` on to a suggested command."""
-    return [] if queue is None else [f"--queue={queue}"]
+def format_filters(queue: str | None, prefix: str | None) -> list[str]:
+    """Return the words that pass those options of `leases status` on to a suggested command."""
+    options = {"--queue": queue, "--prefix": prefix}
+    return [f"{option}={value}" for option, value in options.items() if value is not None]
 
 
 def suggest_resolve(

@@ -1,14 +1,13 @@
 """`leases status` without a name: the counts, the table of jobs, and the causes of failures."""
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice
 from typing import Final
 
 from leasekit.cli.display.causes import (
     Cause,
     find_causes,
-    format_queue_option,
     format_suggestions,
     suggest_repair,
 )
@@ -45,12 +44,12 @@ STATE_ORDER: Final = (
 
 
 def format_overview(
-    report: Report, queue: str | None, db: str | None, *, abbreviate: bool
+    report: Report, filters: Sequence[str], db: str | None, *, abbreviate: bool
 ) -> Iterator[str]:
     """Yield the lines. With `abbreviate` they fit one screen, of which the causes get most."""
     counts = [f"{count:9,} {state}" for state, count in report.counts().items() if count]
     free_lines = screen_size()[1] - len(counts) - 1 if abbreviate else math.inf  # and the prompt
-    causes = list(_format_causes(report, queue, db, free_lines))
+    causes = list(_format_causes(report, filters, db, free_lines))
     yield from counts
     max_rows = min(MAX_ROWS, free_lines - _count_lines(causes) - TABLE_FRAME_LINES)
     states, count = list(STATE_ORDER), report.count_listed()
@@ -72,15 +71,15 @@ def format_overview(
 
 
 def _format_causes(
-    report: Report, queue: str | None, db: str | None, free_lines: float
+    report: Report, filters: Sequence[str], db: str | None, free_lines: float
 ) -> Iterator[str]:
     """Yield the causes that fit in that many lines, and at least one."""
     causes, omitted_count = find_causes(report)
     abbreviate = free_lines < math.inf
-    full_listing = format_command("status", (), *format_queue_option(queue), db=db) + " | more"
+    full_listing = format_command("status", (), *filters, db=db) + " | more"
     for index, cause in enumerate(causes):
         lines = ["", *_describe_cause(cause, full_listing, abbreviate=abbreviate)]
-        lines += format_suggestions(suggest_repair(cause, queue, db))
+        lines += format_suggestions(suggest_repair(cause, filters, db))
         free_lines -= _count_lines(lines)
         if index and free_lines < 1:
             omitted_count += sum(each.count for each in causes[index:])

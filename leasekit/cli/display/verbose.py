@@ -2,7 +2,7 @@
 
 import argparse
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from datetime import date, datetime
 from typing import Final
 
@@ -37,6 +37,11 @@ def printing_events() -> Iterator[None]:
     _VerboseAction.is_enabled = False
     with redirect_events(_print_event):
         yield
+
+
+def logging_events() -> AbstractContextManager[None]:
+    """Inside `printing_events`, pass the events to the logger too, for an application's sake."""
+    return redirect_events(_print_event, keeps_logger=True)
 
 
 def format_event(name: str, epoch: int, worker: str, kind: str, detail: str) -> str:

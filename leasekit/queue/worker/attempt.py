@@ -77,6 +77,7 @@ class Attempt:
 
     Attributes:
         claimed: The job, as the claim stored it.
+        rules: Those of its task, or of a plain worker.
         client: Its lease, which the worker renews until `ending` or `close`.
         held: What the handler receives.
         stop: Why the handler must stop or cannot succeed.
@@ -103,18 +104,20 @@ class Attempt:
         self.is_pending = False
         self.is_uncounted = False
         self._verdict_lock = threading.Lock()
-        self._payload = claim.payload
+        self._claim = claim
         self._store = store
         self._worker = worker
         self._settings = settings = worker.settings
+        self.rules = settings.selection.rules_for(claim.job)
         self.stop = StopRecord()
         self.client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self.stop)
         session = worker.shared_session
         self._gate = WriteGate(self.client, session, worker.scheduler, "job", worker.backlog)
         self._gate.report_blockage = blocked.ReasonWriter(claim.job, session).report
+        self._gate.lock_name = claim.job.task.lock
         self.calls = self._gate.calls
         self.calls.stop_at = lambda: worker.stop_at
-        self._user_code = UserCodeRun(self.name, self._gate, self.stop, settings.limit_seconds)
+        self._user_code = UserCodeRun(self.name, self._gate, self.stop, self.rules.limit_seconds)
         self._cleanup = ExitStack()  # of the output file and the timer
 
     # ---- Starting
@@ -125,7 +128,7 @@ class Attempt:
             if self._is_directory_of_jobs():
                 self.end(HandlerExit(SKIPPED))
                 return
-            payload = values.decode("the payload", self._payload)
+            payload = values.decode("the payload", self._claim.payload)
             self._set_up_output()
         except Exception as error:
             self._worker.outage.note_error(error)
@@ -135,6 +138,7 @@ class Attempt:
         self.held.payload = payload
         self.held.queue = self.queue
         self.held.attempt = self.claimed.attempts
+        self.held._claim = self._claim
 
     def start_timer(self) -> None:
         """Call `time_out` on another thread when `limit` passes."""
@@ -351,7 +355,7 @@ class Attempt:
 
     def provisional_ending(self) -> Ending:
         """Return the ending that uncounts the attempt while its handler is still running."""
-        return Ending(self.claimed, self.client.lease, PROVISIONAL, self._settings.max_attempts)
+        return Ending(self.claimed, self.client.lease, PROVISIONAL, self.rules.max_attempts)
 
     def ending(self) -> Ending:
         """Stop renewal, which could claim a released lease again, and return what to record."""
@@ -364,12 +368,13 @@ class Attempt:
             self.claimed,
             self.client.stop_renewal(),
             verdict,
-            self._settings.max_attempts,
+            self.rules.max_attempts,
             output.client.stop_renewal() if output and output.client else None,
             self._user_code.published_name(),
             self.failure_note,
             format_traceback(error),
             has_returned or isinstance(self.stop.unfinished, EffectUnknown),  # found for a hook
+            self.rules.on_give_up,
         )
 
     def close(self) -> None:

@@ -12,6 +12,7 @@ from typing import Final
 
 from leasekit.backends.base import ServerLocation, Session
 from leasekit.backends.retry import DATABASE_ERRORS, is_transient
+from leasekit.records.generated_names import has_generated_form
 from leasekit.records.jobs.names import quoted
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.leases import grants
@@ -40,14 +41,18 @@ class DataLossWatch:
 
     def note_claim(self, job: JobRecord) -> None:
         """Examine a job that this worker has just claimed."""
-        self.note_epoch(job.name, job.epoch - 1)
+        self._compare(job.name, job.epoch - 1)
         self._epochs[job.name] = job.epoch
         self._epochs.move_to_end(job.name)
         if len(self._epochs) > MAX_NAMES:
             self._epochs.popitem(last=False)
 
     def note_epoch(self, name: str, stored: int) -> None:
-        """Examine the epoch that the database has for a name."""
+        """Examine the epoch that the database has for a name. A removed job has none."""
+        if stored or not has_generated_form(name):
+            self._compare(name, stored)
+
+    def _compare(self, name: str, stored: int) -> None:
         if stored < (granted := self._epochs.get(name, 0)):
             self._epochs.clear()
             self._warn(

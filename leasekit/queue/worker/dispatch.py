@@ -27,7 +27,7 @@ from leasekit.records.leases.grants import read_lease_and_fence
 from leasekit.records.leases.rules import loss_error
 from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.records.steps.intents import list_open_intents
-from leasekit.util.callables import check_function, check_takes_held
+from leasekit.util.callables import check_function, check_takes_held, has_type
 from leasekit.util.synchronous import run_synchronously
 from leases import suppress_errors
 
@@ -46,7 +46,7 @@ def by_queue[HandlerT: (Handler, AsyncHandler)](
     """Return the handler of each queue, given the arguments of `work`."""
     if callable(function) or not isinstance(function, Mapping):
         check_queue_name(queue)
-        check_takes_held("function", function)
+        _check_handler("function", function)
         return {queue: function}
     if queue != DEFAULT_QUEUE:
         raise TypeError("queue cannot be combined with a mapping, whose keys name the queues")
@@ -54,8 +54,15 @@ def by_queue[HandlerT: (Handler, AsyncHandler)](
         raise ValueError("the mapping of queues to handlers must not be empty")
     handlers = dict(function)
     for name, handler in handlers.items():
-        check_takes_held(f"the handler of queue {name!r}", handler)
+        _check_handler(f"the handler of queue {name!r}", handler)
     return handlers
+
+
+def _check_handler(subject: str, handler: object) -> None:
+    task_module = sys.modules.get("leasekit.queue.tasks.task")  # no task exists without it
+    if task_module and has_type(handler, task_module.Task):
+        raise TypeError(f"{subject} is a task, whose jobs only the method `Tasks.work` runs")
+    check_takes_held(subject, handler)
 
 
 def _check_hook(around: object) -> None:
@@ -130,14 +137,14 @@ def _watch_sqlalchemy() -> Transactions | None:
     return Transactions()
 
 
-def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
-    """Return a function that calls the handler of a job's queue, inside the hook."""
+def combine(handler: Handler, around: Hook | None) -> Handler:
+    """Return a function that calls the handler inside the hook."""
     _check_hook(around)
     connections = django_connections.DjangoConnections()
 
     def call_handler(held: Held) -> object:
         try:
-            value = handlers[held.queue](held)
+            value = handler(held)
         except BaseException as error:
             run_synchronously(_finish(held, error, is_async=False))
             raise
@@ -177,14 +184,14 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
     return run
 
 
-def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None) -> AsyncHandler:
+def combine_async(handler: AsyncHandler, around: AsyncHook | None) -> AsyncHandler:
     """Like `combine`, for coroutine functions."""
     _check_hook(around)
     connections = django_connections.SharedDjangoConnections()
 
     async def call_handler(held: Held) -> object:
         try:
-            value = await handlers[held.queue](held)
+            value = await handler(held)
         except BaseException as error:
             await _finish(held, error, is_async=True)
             raise

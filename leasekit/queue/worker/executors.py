@@ -14,7 +14,7 @@ from leasekit.queue.worker import django_connections
 from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.handlers import end_handler, run_handler
 from leasekit.queue.worker.loop import Executor
-from leasekit.util.threads import Wakeup, wait_until_readable
+from leasekit.util.threads import Wakeup, save_signal_mask, wait_until_readable
 from leases import suppress_errors
 
 # Less than the commit that it can save. Windows would round any wait up to about 15 ms.
@@ -62,17 +62,19 @@ class Endings(Wakeup):
 class ThreadExecutor(Executor):
     """Starts up to one thread per slot, as jobs need them.
 
-    The threads do not block signals, because a handler's subprocesses would inherit that.
+    The threads block only the signals that the caller of `work` does, because a handler's
+    subprocesses inherit that.
     """
 
-    def __init__(self, function: Callable[[Held], object]) -> None:
+    def __init__(self, function: Callable[[Held], object], ended: Endings | None = None) -> None:
         self._function = function
         self._context = copy_context()  # of the caller of `work`; each handler gets a copy
         self._threads: list[threading.Thread] = []
         self._submitted: deque[Attempt] = deque()
         self._wakeups: SimpleQueue[bool] = SimpleQueue()  # False ends the threads
         self._is_waking = False  # whether a thread is about to look for an attempt
-        self._ended = Endings()
+        self._ended = ended or Endings()
+        self._restore_signals = save_signal_mask()  # the worker's own thread can block them all
         self._running: dict[Attempt, threading.Thread | None] = {}  # None until it starts
 
     def submit(self, attempt: Attempt) -> None:
@@ -117,6 +119,7 @@ class ThreadExecutor(Executor):
         return False
 
     def _serve(self) -> None:
+        self._restore_signals()
         is_open = True
         try:
             while is_open:

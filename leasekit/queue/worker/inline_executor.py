@@ -47,7 +47,7 @@ class InlineExecutor(Executor):
     def watching(self, *, has_hook: bool) -> Iterator[None]:
         """Run the watchdog if the worker has a limit or a hook, or can handle SIGTERM."""
         settings = self._worker.settings
-        has_limit = settings.limit_seconds is not None
+        has_limit = any(rules.limit_seconds for rules in settings.selection.rules.values())
         with ExitStack() as cleanup:
             if has_limit and _can_use_signal():
                 cleanup.callback(signal.signal, signal.SIGURG, signal.SIG_DFL)

@@ -15,7 +15,7 @@ from functools import partial
 from operator import methodcaller
 from typing import Final, Protocol
 
-from leasekit.backends.base import MAX_BATCH_BYTES, clock, worker_id
+from leasekit.backends.base import MAX_BATCH_BYTES, Session, clock, worker_id
 from leasekit.backends.outage import OutageView
 from leasekit.backends.postgres.row_security import check_row_security
 from leasekit.backends.retry import (
@@ -43,8 +43,7 @@ from leasekit.queue.worker.reporting import (
 from leasekit.queue.worker.settings import WorkerSettings
 from leasekit.records.events.model import ERROR_KINDS
 from leasekit.records.jobs import transitions
-from leasekit.records.jobs.admission import Admission
-from leasekit.records.jobs.claims import Claim, ClaimRequest
+from leasekit.records.jobs.claims import ADMIT_ALL, Claim, ClaimRequest
 from leasekit.records.jobs.endings import Decision, Ending
 from leasekit.records.jobs.events import FINAL_KINDS, final_event
 from leasekit.records.jobs.names import quoted
@@ -53,7 +52,7 @@ from leasekit.records.jobs.store import JobStore, QueueState, QueueStep
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.util.threads import wait_until_readable
 from leasekit.util.timer import SharedTimer
-from leases import LARGEST, suppress_errors
+from leases import suppress_errors
 
 # Between the turns of a waiting worker; see `Poller`. On a server, `add` itself takes longer.
 FILE_POLL_SECONDS: Final = 0.05
@@ -109,6 +108,8 @@ class Worker:
             exception to stop the worker.
         is_draining: Returns True once the worker must claim no more jobs. `run` then returns as
             soon as the running jobs are recorded.
+        chores: What to do between jobs, and when it is next due, by `time.monotonic`. Each returns
+            the seconds until then. With 0, it has more to do, and keeps the worker from exiting.
         stop_at: When attempts stop waiting for their calls in flight, by `time.monotonic`.
         stop_seconds: How long after its limit a handler counts as stuck.
         outage: What any of the worker's threads has seen of an outage.
@@ -121,6 +122,7 @@ class Worker:
     def __init__(self, settings: WorkerSettings, reporter: Reporter) -> None:
         self.sleep: Sleep = lambda seconds: time.sleep(seconds)
         self.is_draining: Callable[[], bool] = lambda: False
+        self.chores: dict[Callable[[Session], float], float] = {}
         self.stop_at = math.inf
         self.stop_seconds = STOP_SECONDS
         self.outage = OutageView(settings.ttl_ms / 1000)
@@ -198,6 +200,7 @@ class Worker:
             if self._running or self._stuck:
                 self._check_running()
                 self._detach_stuck(executor)
+            has_chores = bool(self.chores) and self._do_chores()
             has_more = self._start_jobs(executor)
             if self.faults.has_fault:
                 self.faults.check(is_idle=not (self._running or self._has_unrecorded()))
@@ -210,7 +213,8 @@ class Worker:
                 wait = partial(self._wait, executor)
                 self._poller.wait_for_job(self._open_store().session, self._queues, wait)
             elif self._running or (
-                not self.is_draining() and (self.settings.forever or self._has_open_job())
+                not self.is_draining()
+                and (self.settings.forever or has_chores or self._has_open_job())
             ):
                 self._wait(executor, None)
             else:
@@ -223,6 +227,17 @@ class Worker:
             self.sleep(self._poll_seconds)
         else:
             executor.wait_while_idle(self._poll_seconds, announcer)
+
+    def _do_chores(self) -> bool:
+        """Call the chores that are due. Return whether one has more to do."""
+        has_more = False
+        for chore, due_at in self.chores.items():
+            if (now := time.monotonic()) >= due_at and not self.is_draining():
+                delay = self.wait_out(partial(chore, self._open_store().session))
+                self.chores[chore] = now + delay
+                self._poller.forget_state()
+                has_more |= delay == 0
+        return has_more
 
     def _finish_ended(self) -> None:
         for attempt in self._running.copy():
@@ -456,11 +471,13 @@ class Worker:
         own = {attempt.name for attempt in (*self._running, *self._concluded)}
         running = [attempt.queue for attempt in self._running]
         queues = [(queue, running.count(queue)) for queue in self._queues]
-        admission = Admission(min(self.settings.max_attempts, LARGEST))
+        admission = ADMIT_ALL
         for attempt in self._running:
-            admission = admission.beside(attempt.claimed)
+            admission = admission.beside(attempt.claimed, attempt.rules.max_attempts)
         grace_ms = self.outage.lease_grace_ms()
-        return ClaimRequest(self._claim, slots, queues, grace_ms, own, admission)
+        return ClaimRequest(
+            self._claim, slots, queues, grace_ms, own, admission, self.settings.selection
+        )
 
     def _next_endings(self, store: JobStore, max_count: int) -> list[Ending]:
         """Store the backlog, and return the endings that fit in one transaction."""
@@ -507,7 +524,7 @@ class Worker:
             job,
             now,
             worker=self._id,
-            max_attempts=settings.max_attempts,
+            max_attempts=settings.selection.rules_for(job).max_attempts,
             ttl_ms=settings.ttl_ms,
             staging_dir=pattern.new_staging_dir(job.name) if pattern else None,
         )
@@ -531,7 +548,7 @@ class Worker:
                     if verdict.kind is VerdictKind.SUCCEEDED:
                         self.done_count += 1
                     self._count_final(job)
-                message = describe_decision(decision, attempt.claimed, self.settings.max_attempts)
+                message = describe_decision(decision, attempt.claimed, attempt.rules.max_attempts)
                 has_failed = verdict is not None and events[0].kind in ERROR_KINDS
                 for event in events[:-1]:
                     self.reporter.event(event)

@@ -46,6 +46,10 @@ class Poller:
         if not was_false_alarm:
             self._active_at, self._alarm_count = time.monotonic(), 0
 
+    def forget_state(self) -> None:
+        """Discard the latest answer, because the worker itself may have added a job."""
+        self._state = None
+
     def state(self, poll: Callable[[], QueueState]) -> QueueState:
         """Return the latest answer, after calling `poll` if there is none."""
         if self._state is None:

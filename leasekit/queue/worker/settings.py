@@ -11,6 +11,7 @@ from leasekit.backends.urls import locate
 from leasekit.holds.lease_client import busy_timeout_seconds
 from leasekit.records.jobs.names import check_queue_name
 from leasekit.records.jobs.queues import check_single_queue
+from leasekit.records.jobs.selection import JobRules, Selection
 from leasekit.util.durations import check_times
 from leases import to_seconds
 lazy from leasekit.queue.worker.output_pattern import OutputPattern
@@ -28,9 +29,8 @@ class WorkerSettings(NamedTuple):
     forever: bool
     grace_seconds: float | None
     output_pattern: OutputPattern | None
-    max_attempts: int
+    selection: Selection
     ttl_ms: int
-    limit_seconds: float | None
     busy_timeout_seconds: float
 
 
@@ -69,9 +69,8 @@ def check_settings(
         forever=bool(forever),
         grace_seconds=None if grace is None else to_seconds("grace", grace),
         output_pattern=pattern,
-        max_attempts=attempts,
+        selection=Selection({None: JobRules(attempts, limit_seconds)}),
         ttl_ms=ttl_ms,
-        limit_seconds=limit_seconds,
         busy_timeout_seconds=min(MAX_BUSY_TIMEOUT_SECONDS, busy_timeout_seconds(ttl_ms)),
     )
 

@@ -17,14 +17,16 @@ INFO: Final = 20  # as in `logging`
 WARNING: Final = 30
 
 Listener = Callable[[NewEvent], None]
-_listeners: Final[list[Listener]] = []  # the last one replaces the logger
+_listeners: Final[list[tuple[Listener, bool]]] = []  # the last one applies; see `redirect_events`
 
 
 def log_event(event: NewEvent, warning: str = "", error: BaseException | None = None) -> None:
     """Log an event. A `warning` replaces its message, and raises its level to WARNING."""
     if _listeners:
-        _listeners[-1](event)
-        return
+        listener, keeps_logger = _listeners[-1]
+        listener(event)
+        if not keeps_logger:
+            return
     level = WARNING if warning or event.kind in WARNING_KINDS else INFO
     if level == INFO and "logging" not in sys.modules:  # nothing can have enabled that level
         return
@@ -46,9 +48,9 @@ def log_event(event: NewEvent, warning: str = "", error: BaseException | None = 
 
 
 @contextmanager
-def redirect_events(listener: Listener) -> Iterator[None]:
-    """Pass the events of all threads to `listener` instead of the logger."""
-    _listeners.append(listener)
+def redirect_events(listener: Listener, *, keeps_logger: bool = False) -> Iterator[None]:
+    """Pass the events of all threads to `listener`, instead of the logger or beside it."""
+    _listeners.append((listener, keeps_logger))
     try:
         yield
     finally:

@@ -96,10 +96,13 @@ class _Gap(NamedTuple):
 class HistoryReader:
     """Reads selected events in pages. Use either `read_all`, or `read_new` repeatedly."""
 
-    def __init__(self, backend: Backend, names: Sequence[str], since: Since) -> None:
+    def __init__(
+        self, backend: Backend, names: Sequence[str], since: Since, prefix: str | None = None
+    ) -> None:
         for name in names:
             check_name("name", name)
         self._backend = backend
+        self._prefix = prefix or ""
         self._names = {*names, *(backend.local_host + real_path(name) for name in names)}
         now, (tables,) = self._read((sql.LIST_TABLES, {}))
         if backend.is_server:
@@ -145,16 +148,18 @@ class HistoryReader:
             gap = gap._replace(first=number + 1)
             if number < gap.last:
                 self._gaps.append(gap)
-            if recorded_at >= self._since_ms and (name in self._names or not self._names):
+            is_selected = name in self._names if self._names else name.startswith(self._prefix)
+            if recorded_at >= self._since_ms and is_selected:
                 yield parse_event(row)
 
     def _read_selected(self, first: int, last: int) -> Iterator[Event]:
-        since: Parameters = {"since": self._since_ms}
+        since: Parameters = {"since": self._since_ms, "prefix": self._prefix}
+        list_page = sql.LIST_PAGE_WITH_PREFIX if self._prefix else sql.LIST_PAGE
         ranges = [
             self._read_range(sql.LIST_PAGE_OF_NAME, first, last, {**since, "name": name})
             for name in self._names
         ]
-        rows = heapq.merge(*ranges or [self._read_range(sql.LIST_PAGE, first, last, since)])
+        rows = heapq.merge(*ranges or [self._read_range(list_page, first, last, since)])
         return map(parse_event, rows)
 
     def _read_range(self, template: str, first: int, last: int, where: Parameters) -> Iterator[Row]:

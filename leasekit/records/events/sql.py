@@ -114,6 +114,9 @@ _LIST_SINCE: Final = f"{_SELECT} WHERE recorded_at >= {{since}}"
 LIST_PAGE: Final = f"""
 {_LIST_SINCE} AND number BETWEEN {{first}} AND {{last}} ORDER BY number LIMIT {PAGE_SIZE}
 """
+LIST_PAGE_WITH_PREFIX: Final = LIST_PAGE.replace(
+    "ORDER BY", "AND substr(name, 1, length({prefix})) = {prefix} ORDER BY"
+)
 LIST_PAGE_OF_NAME: Final = f"""
 {_LIST_SINCE} AND {_HAS_NAME} AND {_ORDER_KEY} BETWEEN {{first}} AND {{last}}
 ORDER BY {_ORDER_KEY} LIMIT {PAGE_SIZE}

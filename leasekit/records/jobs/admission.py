@@ -22,36 +22,33 @@ SUSPECT_ATTEMPTS: Final = 2
 
 
 class Admission(NamedTuple):
-    """Which jobs may start beside those that a worker is running. The default admits all.
+    """Which jobs may start beside those that a worker is running. The default admits all."""
 
-    The limits apply to the number of attempts that a job has used before its claim.
-    """
-
-    max_attempts: int = LARGEST
-    attempts_below: int = LARGEST
-    crashed_attempts_below: int = LARGEST
+    spare_attempts: int = 0  # 1 if no job may start its last attempt
+    crashed_attempts_below: int = LARGEST  # applies to those that it has used before its claim
 
     def admits_all(self) -> bool:
         """Return whether every job may start."""
-        return self.attempts_below == self.crashed_attempts_below == LARGEST
+        return not self.spare_attempts and self.crashed_attempts_below == LARGEST
 
-    def admits(self, claimed: JobRecord) -> bool:
+    def admits(self, claimed: JobRecord, max_attempts: int) -> bool:
         """Return whether a job may start, given as its claim would store it."""
-        limit = self.crashed_attempts_below if _has_crashed(claimed) else self.attempts_below
-        return claimed.attempts - 1 < limit
+        if claimed.attempts + self.spare_attempts > max_attempts:
+            return False
+        return not _has_crashed(claimed) or claimed.attempts - 1 < self.crashed_attempts_below
 
-    def beside(self, claimed: JobRecord) -> Admission:
+    def beside(self, claimed: JobRecord, max_attempts: int) -> Admission:
         """Return the admission that applies while this job runs too."""
-        if claimed.attempts == 1:  # if this is the last one, a crashed job has none left either
+        if claimed.attempts == 1:  # or a worker with `attempts=1` would narrow every search
             return self
-        below, crashed_below = self.attempts_below, self.crashed_attempts_below
+        spare_attempts, crashed_below = self
         if _has_crashed(claimed):
-            below = self.max_attempts - 1
+            spare_attempts = 1
             if claimed.attempts > SUSPECT_ATTEMPTS:
                 crashed_below = min(crashed_below, SUSPECT_ATTEMPTS)
-        if claimed.attempts >= self.max_attempts:
+        if claimed.attempts >= max_attempts:
             crashed_below = 1  # a crashed job has used at least one
-        return Admission(self.max_attempts, below, min(below, crashed_below))
+        return Admission(spare_attempts, crashed_below)
 
 
 def _has_crashed(claimed: JobRecord) -> bool:

@@ -11,10 +11,13 @@ from leasekit.records.jobs import sql
 from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.events import claim_event, final_event
 from leasekit.records.jobs.rows import Changes, parse_job
+from leasekit.records.jobs.selection import PLAIN_JOBS, Selection
 from leasekit.records.jobs.transitions import JobRecord, Transition
 from leases import Lease, LeaseRow
+lazy from leasekit.records.tasks.locks import Locks
 
 ADMIT_ALL: Final = Admission()
+MAX_LOOKAHEAD: Final = 256  # rows
 
 
 class SearchAction(Enum):
@@ -39,13 +42,14 @@ class Search(NamedTuple):
     refused: frozenset[str] = frozenset()  # the jobs for which the worker last made room
 
     def postpone(
-        self, found: Sequence[JobRecord], now: int, *, has_standbys: bool
+        self, found: Sequence[JobRecord], locks: Locks | None, now: int, *, has_standbys: bool
     ) -> Search | None:
         """Return the state after a transaction that must not claim these jobs yet, or else None."""
         if any(job.due for job in found):
             return self._replace(action=SearchAction.PROMOTE, due_by=now, expired=frozenset())
         if has_standbys:
             expired = frozenset(job.lease for job in found if job.lease.deadline)
+            expired = expired.union(locks.list_expired_leases() if locks else ())
             if not expired <= self.expired:
                 # Keep `due_by`, or this action and PROMOTE could alternate without a claim.
                 return self._replace(action=SearchAction.CHECK_STANDBYS, expired=expired)
@@ -60,6 +64,7 @@ class Claim(NamedTuple):
     payload: str | None
     event: NewEvent  # "started" or "taken_over"
     queue: str
+    is_first: bool = False  # whether the job has had no attempt, not even an uncounted one
 
 
 class Candidate(NamedTuple):
@@ -82,6 +87,11 @@ class ClaimRequest(NamedTuple):
     # The caller's own attempts. After a pause or an outage, their leases look free.
     excluded: Container[str] = ()
     admission: Admission = ADMIT_ALL
+    selection: Selection = PLAIN_JOBS
+
+    def max_attempts(self, job: JobRecord) -> int:
+        """Return the number of attempts that a job gets."""
+        return self.selection.rules_for(job).max_attempts
 
 
 def find_refused(request: ClaimRequest, next_jobs: Snapshot) -> JobRecord | None:
@@ -92,7 +102,8 @@ def find_refused(request: ClaimRequest, next_jobs: Snapshot) -> JobRecord | None
     if first is None or first.due:  # a delayed job has no rank until it is promoted
         return None
     claimed = request.transition(first, now)
-    return claimed if claimed.is_open() and not request.admission.admits(claimed) else None
+    is_admitted = request.admission.admits(claimed, request.max_attempts(claimed))
+    return claimed if claimed.is_open() and not is_admitted else None
 
 
 def take_turns(
@@ -119,7 +130,11 @@ def _parse_candidate(row: Row, queue: str) -> Candidate:
 
 
 def claim_batch(
-    changes: Changes, candidates: list[Candidate], request: ClaimRequest, started_ms: int
+    changes: Changes,
+    candidates: list[Candidate],
+    locks: Locks | None,
+    request: ClaimRequest,
+    started_ms: int,
 ) -> tuple[list[Claim], list[JobRecord], int]:
     """Claim a batch of jobs. Also return those given up, and the number skipped."""
     now = changes.now
@@ -133,13 +148,20 @@ def claim_batch(
             break
         new = request.transition(old, now)
         is_skipped = new is old or old.name in request.excluded
+        is_skipped |= locks is not None and old.name in locks.revoked
         if new.is_open() and not is_skipped:
-            is_skipped = not admission.admits(new)
-            admission = admission.beside(new)  # even if it has to wait
+            if locks and locks.is_held(old):
+                locks.waiting.append(old.name)
+                continue
+            max_attempts = request.max_attempts(new)
+            is_skipped = not admission.admits(new, max_attempts)
+            admission = admission.beside(new, max_attempts)  # even if it has to wait
         if is_skipped:
             skipped_count += 1
             continue
         changes.replace_job(old, new)
+        if locks and new.task.lock:
+            locks.note_claim(changes, new)
         if new.is_open():
             batch_bytes += payload_bytes
             # Count from before the call, so that a slow one makes the lease seem to end sooner.
@@ -147,11 +169,16 @@ def claim_batch(
             lease = Lease(new.name, new.lease.owner, new.epoch, deadline)
             event = claim_event(old, new, now)
             changes.add_events([event])
-            claims.append(Claim(new, lease, payload, event, queue))
+            claims.append(Claim(new, lease, payload, event, queue, old.epoch == 0))
         elif new.state != "done":
             changes.add_events([final_event(new)])
             given_up.append(new)
     return claims, given_up, skipped_count
+
+
+def look_ahead(waiting_count: int) -> int:
+    """Return how many more jobs to read, so that few commits pass a long run of waiting ones."""
+    return min(1 << waiting_count.bit_length(), MAX_LOOKAHEAD) if waiting_count else 0
 
 
 def with_long_payloads(

@@ -25,6 +25,7 @@ from leasekit.records.jobs.outcomes import (
     Verdict,
     VerdictKind,
 )
+from leasekit.records.jobs.selection import GiveUpHook
 from leasekit.records.jobs.transitions import JobRecord, OpenIntent
 from leasekit.records.leases.rules import CANCEL_OWNER, is_same_grant
 from leasekit.util.text import storable_text
@@ -86,6 +87,7 @@ class Ending(NamedTuple):
     note: str = ""  # follows the reason of a failure
     traceback: str = ""  # of a failure
     has_returned: bool = False  # whether its handler did, even if publishing then failed
+    on_give_up: GiveUpHook | None = None
 
 
 class Evidence(NamedTuple):

@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterable
 from datetime import timedelta
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import Row
+from leasekit.backends.base import Row, Transaction
 from leasekit.errors import MAX_DELAY_SECONDS, JobConflict, TransactionConflict
-from leasekit.records.jobs import values
+from leasekit.records.jobs import sql, values
 from leasekit.records.jobs.names import check_job_name, check_queue_name
 from leases import to_seconds
 
@@ -21,6 +21,17 @@ class JobOptions(NamedTuple):
     priority: int
     delay_ms: int
     payload: str | None  # as `values.encode` returns it
+    # These are the `TaskColumns`.
+    task: str | None = None
+    lock: str | None = None
+    origin: str | None = None
+
+
+class NewJob(NamedTuple):
+    """A job that a worker adds."""
+
+    name: str
+    options: JobOptions
 
 
 def check_new_jobs(
@@ -37,18 +48,28 @@ def check_new_jobs(
         raise TypeError(f"priority must be an int, not {type(priority).__name__}")
     if not -MAX_PRIORITY - 1 <= priority <= MAX_PRIORITY:
         raise ValueError(f"priority must be from {-MAX_PRIORITY - 1} to {MAX_PRIORITY}")
-    delay_seconds = to_seconds("delay", delay)
-    if delay_seconds > MAX_DELAY_SECONDS:
-        raise ValueError("delay must not be longer than 100 years")
+    delay_ms = check_delay(delay)
     if not names and payload is not None:
         raise ValueError(
             "add() got a payload but no name; name the job, as in add('mail/42', payload=...), or "
             "pass a batch that can be empty to add_many"
         )
-    delay_ms = math.ceil(delay_seconds * 1000)
     return JobOptions(
         queue, int(priority), delay_ms, values.encode("payload", payload, is_payload=True)
     )
+
+
+def check_delay(delay: float | timedelta) -> int:
+    """Validate the delay of a new job, and return it in milliseconds."""
+    delay_seconds = to_seconds("delay", delay)
+    if delay_seconds > MAX_DELAY_SECONDS:
+        raise ValueError("delay must not be longer than 100 years")
+    return math.ceil(delay_seconds * 1000)
+
+
+def insert_job(transaction: Transaction, job: NewJob) -> None:
+    """Add a job when the transaction commits, unless its name exists."""
+    transaction.execute(sql.ADD_ONE, {**job.options._asdict(), "name": job.name})
 
 
 def refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:
@@ -56,9 +77,11 @@ def refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:
 
     Raise JobConflict if an existing job differs, or TransactionConflict if a name has no job.
     """
-    for name, queue, payload, new_payload in rows:
+    for name, queue, task, payload, new_payload in rows:
         if queue is None:
             raise TransactionConflict
+        if task != options.task:
+            raise JobConflict(name, f"as a job of task {task!r}" if task else "as a plain job")
         if queue != options.queue:
             raise JobConflict(name, f"in queue {queue!r}")
         if not values.is_same_value(payload, new_payload):

@@ -10,9 +10,10 @@ from leasekit.records.events.model import ENDING_KINDS, NewEvent
 from leasekit.records.events.recorder import Recorder
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.outcomes import NO_RESULT, JobResult, Reason, ReasonKind
-from leasekit.records.jobs.transitions import AttemptState, JobRecord
+from leasekit.records.jobs.transitions import NO_TASK, AttemptState, JobRecord, TaskColumns
 from leasekit.records.leases import statements
 from leases import LeaseRow, SinkRow
+lazy from leasekit.records.tasks.sql import RELEASE_LOCK
 
 # These are faster than a call of the class. They also map the NULL of a name that is not a job.
 _ATTEMPT_STATES: Final = {None: AttemptState.ENDED} | {each: each for each in AttemptState}
@@ -47,8 +48,8 @@ def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
 def parse_job(row: Row) -> tuple[JobRecord, Row]:
     """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
     name, state, due, attempts, epoch, attempt_state, owner, place = row[:8]
-    reason, reason_kind, lock_waits, ready_at = row[8:12]
-    lease, sink = parse_lease_and_sink(name, row[12:])
+    reason, reason_kind, lock_waits, ready_at, task = row[8:13]
+    lease, sink = parse_lease_and_sink(name, row[15:])
     job = JobRecord(
         name,
         state,
@@ -62,9 +63,10 @@ def parse_job(row: Row) -> tuple[JobRecord, Row]:
         lease,
         sink,
         ready_at,
-        row[20],
+        row[23],
+        TaskColumns._make(row[12:15]) if task else NO_TASK,
     )
-    return job, row[21:]
+    return job, row[24:]
 
 
 def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:
@@ -88,6 +90,7 @@ class Changes:
         self._unchanged: list[Values] = []
         self._sinks: list[tuple[SinkRow, SinkRow]] = []
         self._leases: list[tuple[LeaseRow, LeaseRow]] = []
+        self._unlocked: list[JobRecord] = []
 
     def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
         """Update the rows that differ, provided that the job and its lease still match `old`.
@@ -112,6 +115,13 @@ class Changes:
             )
         self._sinks.append((old.sink, new.sink))
         self._leases.append((old.lease, new.lease))
+        if new.task.lock and (new.lease.deadline == 0 or new.is_done()):
+            self._unlocked.append(new)
+
+    def replace_lease(self, old: tuple[LeaseRow, SinkRow], new: tuple[LeaseRow, SinkRow]) -> None:
+        """Update the lease and the sink row of a job whose own row stays as it is."""
+        self._leases.append((old[0], new[0]))
+        self._sinks.append((old[1], new[1]))
 
     def add_events(self, events: Iterable[NewEvent], *, may_repeat: bool = False) -> None:
         """Record events. With `may_repeat`, skip the end of an attempt that already has one."""
@@ -129,6 +139,8 @@ class Changes:
             if rows:
                 self._transaction.update_rows(update, rows)
         statements.save(self._transaction, self._leases, self._sinks, statements.SWAP_JOB_LEASE)
+        for job in self._unlocked:
+            self._transaction.execute(RELEASE_LOCK, {"lock": job.task.lock, "name": job.name})
         for event in self._endings:
             self._recorder.add_ending(self._transaction, event)
         self._recorder.add(self._transaction, self._events)

@@ -5,11 +5,13 @@ A job's lease records which worker runs it, and the lease's result records its c
 that change a lease or a sink row are in `leasekit.records.leases.statements`.
 """
 
+from functools import cache
 from typing import Final
 
-from leasekit.backends.base import FILE_SCHEME, RowUpdate
+from leasekit.backends.base import FILE_SCHEME, Query, RowUpdate
 from leasekit.records.events.model import NO_EPOCH
 from leasekit.records.events.sql import INSERT_EVENT
+from leasekit.records.generated_names import GENERATION
 from leasekit.records.jobs.transitions import OpenIntent
 from leasekit.records.leases import statements
 from leasekit.records.leases.grants import FROM_NAME
@@ -20,6 +22,13 @@ from leasekit.records.leases.statements import (
     IS_IN_USE,
 )
 from leasekit.records.schema import VERSION
+
+
+@cache
+def fill_in(template: str, placeholder: str, text: object) -> str:
+    """Replace a placeholder with SQL, and leave the others."""
+    return template.replace(f"{{{placeholder}}}", str(text))
+
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 # False if the queue has another version, as after a later release has migrated it.
@@ -50,7 +59,7 @@ LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {INTENTS_OF} {{name}} ORDER
 # In the order in which `rows.parse_job` reads them.
 JOB_COLUMNS: Final = """
 name, state, due, attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
-ready_at
+ready_at, task, lock_name, origin
 """
 LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
@@ -146,23 +155,37 @@ WHERE job.name = old.name AND {_LEASE_AND_INTENT} = (old_epoch, old_deadline, op
 # a queue, latest first, and then the ready ones in the order in which they run. A search starts at
 # the current time, so it reads no job that must still wait. If it first finds a delayed job that
 # has become due, the worker *promotes* all such jobs to ready, and searches again.
+#
+# A queue's *lanes* keep the jobs apart that a search must not read: plain jobs, the jobs of tasks,
+# and those that wait for each lock. A `Selection` supplies the lane and `{max_attempts}`.
 
+PLAIN_LANE: Final = ""
+TASK_LANE: Final = "tasks"
+WAITING_LANE: Final = "waiting for "  # the name of a lock follows
+LAST_LANE: Final = "x"  # sorts after those
+TASK_SEPARATOR: Final = "\t"  # which no task has in its name
+IS_LISTED_TASK: Final = (
+    f"{{position}}({{list}}, '{TASK_SEPARATOR}' || task || '{TASK_SEPARATOR}') > 0"
+)
+IS_SERVED: Final = "{max_attempts} IS NOT NULL"
 PROMOTION_PAGE_SIZE: Final = 1000
-_FROM_OPEN: Final = """
+FROM_OPEN_IN_QUEUE: Final = """
 FROM leases_queue INDEXED BY leases_queue_order WHERE state = 'open' AND queue = {queue}
 """
+_FROM_OPEN: Final = f"{FROM_OPEN_IN_QUEUE} AND lane = {{lane}}"
 # The subquery keeps the planner from joining all jobs to all leases. `grace_ms` extends every lease
 # by the length of a recent outage, during which no worker could renew.
-_IS_FREE: Final = """coalesce((
+IS_FREE: Final = """coalesce((
     SELECT deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL
     FROM lease WHERE resource = name
 ), TRUE)"""
 # For a free job: its latest attempt is counted but has no outcome, or a claim has found it so.
 _HAS_CRASHED: Final = "(attempt_state = 'counted' OR reason_kind = 'worker died')"
 # The parameters are those of an `Admission`. A job without attempts left is claimed to give it up.
-_IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR attempts < CASE
-    WHEN {_HAS_CRASHED} THEN {{crashed_attempts_below}} ELSE {{attempts_below}}
-END)"""
+_IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR (
+    attempts < {{max_attempts}} - {{spare_attempts}}
+    AND (attempts < {{crashed_attempts_below}} OR NOT {_HAS_CRASHED})
+))"""
 PROMOTE: Final = f"""
 UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
     SELECT number {_FROM_OPEN} AND due BETWEEN 1 AND {{due_by}}
@@ -179,7 +202,7 @@ FROM (
         coalesce({{ascii_length}}(payload), 0) AS payload_bytes,
         CASE WHEN {{ascii_length}}(payload) <= {MAX_INLINE_BYTES} THEN payload END AS payload,
         {JOB_COLUMNS}
-    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_ADMITTED} AND {_IS_FREE}
+    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_ADMITTED} AND {IS_FREE}
     ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job
 LEFT JOIN lease ON lease.resource = name
@@ -188,17 +211,19 @@ LEFT JOIN sink ON sink.resource = name
 LIST_NEXT_JOBS: Final = LOCK_NEXT_JOBS.replace("{skip_locked}", "")
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
 # Columns for POLL. The order keeps the planner on the index, and EXISTS would discard it.
-_FROM_SERVED: Final = _FROM_OPEN.format(queue="served.column1")
+_FROM_SERVED: Final = FROM_OPEN_IN_QUEUE.format(queue="served.column1")
 HAS_CLAIMABLE_JOB: Final = f"""max((
-    SELECT 1 {_FROM_SERVED} AND due <= {{now}} AND {_IS_FREE} ORDER BY due DESC LIMIT 1
-))"""
-HAS_ADMITTED_JOB: Final = HAS_CLAIMABLE_JOB.replace(_IS_FREE, f"{_IS_ADMITTED} AND {_IS_FREE}")
-HAS_OPEN_JOB: Final = f"""max((
-    SELECT 1 {_FROM_SERVED} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
+    SELECT 1 {_FROM_SERVED} AND lane = {{lane}} AND due <= {{now}} AND {IS_SERVED} AND {IS_FREE}
     ORDER BY due DESC LIMIT 1
 ))"""
+HAS_ADMITTED_JOB: Final = HAS_CLAIMABLE_JOB.replace(IS_SERVED, _IS_ADMITTED)
+HAS_OPEN_JOB: Final = f"""max((
+    SELECT 1 {_FROM_SERVED} AND lane BETWEEN {{lane}} AND {{last_lane}} AND {IS_SERVED}
+    AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
+    ORDER BY lane, due DESC LIMIT 1
+))"""
 POLL: Final = "{{frequent}} SELECT {columns} FROM (VALUES {queues}) AS served"
-COUNT_OPEN_JOBS: Final = f"SELECT count(*) {_FROM_OPEN}"
+COUNT_OPEN_JOBS: Final = f"SELECT count(*) {FROM_OPEN_IN_QUEUE} AND lane = '{PLAIN_LANE}'"
 HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND name < {high} LIMIT 1"
 
 # ---- `add`, `retry` and `forget`
@@ -207,15 +232,24 @@ HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND nam
 # send parameters separately, and `{schema}` qualifies a table there.
 _NEW_PAYLOAD: Final = "coalesce({each_value}, CAST({payload} AS text))"
 _DELAY: Final = "CAST({delay_ms} AS bigint)"
-_NEW_COLUMNS: Final = "name, state, queue, priority, payload, ready_at, due"
+_NEW_LANE: Final = (
+    f"CASE WHEN CAST({{task}} AS text) IS NULL THEN '{PLAIN_LANE}' ELSE '{TASK_LANE}' END"
+)
+_NEW_COLUMNS: Final = """
+name, state, queue, priority, payload, lane, task, lock_name, origin, ready_at, due
+"""
 # A job without a delay is ready at once, so that a clock that is wrong cannot hold it back.
 _NEW_ROWS: Final = f"""
 {{each_name}}, 'open', CAST({{queue}} AS text), CAST({{priority}} AS bigint), {_NEW_PAYLOAD},
+    {_NEW_LANE}, CAST({{task}} AS text), CAST({{lock}} AS text), CAST({{origin}} AS text),
     {{now}}, CASE WHEN {_DELAY} > 0 THEN {{now}} + {_DELAY} ELSE 0 END
 {{from_names}} WHERE {_IS_SUPPORTED_IN_SCHEMA}
 ON CONFLICT (name) DO NOTHING
 """
 ADD: Final = f"{{frequent}} INSERT INTO {{schema}}leases_queue ({_NEW_COLUMNS}) SELECT {_NEW_ROWS}"
+ADD_ONE: Final = (  # in a transaction of the worker
+    ADD.replace("{each_name}", "{name}").replace("{each_value}", "NULL").replace("{from_names}", "")
+)
 # For PostgreSQL; see `leasekit.backends.postgres.insert_order`.
 ADD_NUMBERED: Final = f"""
 INSERT INTO {{schema}}leases_queue (number, {_NEW_COLUMNS}) OVERRIDING SYSTEM VALUE
@@ -223,23 +257,41 @@ SELECT CAST({{each_number}} AS bigint), {_NEW_ROWS.replace("{now}", "CAST({added
 """
 # Whether one of the latest jobs is still waiting, so that the queue's workers need no announcement.
 # The index of open jobs could make the search pass any number of dead rows.
-HAS_BACKLOG: Final = """EXISTS (
+HAS_BACKLOG: Final = f"""EXISTS (
     SELECT 1 FROM (
-        SELECT queue, state, due, attempt_state FROM leases_queue ORDER BY number DESC LIMIT 16
+        SELECT queue, lane, state, due, attempt_state FROM leases_queue
+        ORDER BY number DESC LIMIT 16
     ) AS latest
-    WHERE latest.queue = {queue} AND latest.state = 'open' AND latest.due = 0
-    AND latest.attempt_state = 'ended'
+    WHERE latest.queue = {{queue}} AND latest.lane = {_NEW_LANE} AND latest.state = 'open'
+    AND latest.due = 0 AND latest.attempt_state = 'ended'
 )"""
 # The queue is NULL for a name that is not a job, and for all names in another version.
 LIST_DIFFERING_JOBS: Final = f"""
-SELECT min(new.name), queue, payload, new_payload
+SELECT min(new.name), queue, task, payload, new_payload
 FROM (SELECT {{each_name}} AS name, {_NEW_PAYLOAD} AS new_payload {{from_names}}) AS new
 LEFT JOIN {{schema}}leases_queue AS job ON job.name = new.name AND {_IS_SUPPORTED_IN_SCHEMA}
 WHERE coalesce(queue, '') <> CAST({{queue}} AS text)
+OR coalesce(task, '') <> coalesce(CAST({{task}} AS text), '')
 OR coalesce(payload, '') <> coalesce(new_payload, '')
-GROUP BY queue, payload, new_payload
+GROUP BY queue, task, payload, new_payload
 """
 IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all queues
+_HAS_PREFIX: Final = "name >= {prefix} AND substr(name, 1, length({prefix})) = {prefix}"
+
+
+def with_prefix(query: Query, prefix: str | None) -> Query:
+    """Restrict a query that uses IN_QUEUE to the names with a prefix, if there is one."""
+    template, parameters = query
+    if prefix is None:
+        return query
+    restricted = template.replace(IN_QUEUE, f"{IN_QUEUE} AND {_HAS_PREFIX}")
+    return restricted, {**parameters, "prefix": prefix}
+
+
+LIST_CANCELLABLE: Final = f"""
+SELECT name FROM leases_queue WHERE state IN ('open', 'given up', 'unknown') AND {IN_QUEUE}
+ORDER BY number
+"""
 LIST_GIVEN_UP: Final = f"""
 SELECT name FROM leases_queue WHERE state = 'given up' AND {IN_QUEUE} ORDER BY number
 """
@@ -248,6 +300,17 @@ _WAS_COMPLETED_IN_RANGE: Final = "result IS NOT NULL AND deadline BETWEEN {earli
 LIST_COMPLETED_PAGE: Final = f"""
 SELECT resource FROM lease WHERE resource > {{after}} AND {_WAS_COMPLETED_IN_RANGE}
 ORDER BY resource LIMIT 10000
+"""
+_LIST_WITH_PREFIX: Final = (
+    f"SELECT name {FROM_JOB_AND_LEASE} WHERE name > {{after}} AND {_HAS_PREFIX}"
+)
+LIST_COMPLETED_WITH_PREFIX: Final = f"""
+{_LIST_WITH_PREFIX} AND lease.{_WAS_COMPLETED_IN_RANGE} ORDER BY name LIMIT 10000
+"""
+LIST_FINISHED_WITH_PREFIX: Final = f"""
+{_LIST_WITH_PREFIX}
+AND (lease.result IS NOT NULL OR state || '' IN ('done', 'given up', 'cancelled'))
+ORDER BY name LIMIT 10000
 """
 # One statement alone decides which names to forget, and gives them the new `generation`. On
 # PostgreSQL each statement has its own snapshot, so those of FORGET could decide differently.
@@ -303,19 +366,23 @@ WHERE substr(name, 1, {len(FILE_SCHEME)}) <> '{FILE_SCHEME}' {_OR_UPDATE_GENERAT
     statements.RESET_VALUES,
     statements.RESET_LEASES,
     "DELETE FROM leases_effect",
+    "DELETE FROM leases_lock",
+    "DELETE FROM leases_schedule",
 )
 RECORD_RESET: Final = RECORD_FORGOTTEN.replace(FROM_FORGOTTEN, FROM_RESET)
 
-# ---- Operation IDs. A name that was never forgotten has the empty generation.
+# ---- Operation IDs. A name that was never forgotten has the empty generation, unless the library
+# has generated it; see `leasekit.records.generated_names`.
 
 GET_INSTALLATION_ID: Final = "SELECT id FROM leases_installation"
-GET_OPERATION_SCOPE: Final = """
-SELECT id, coalesce((SELECT generation FROM leases_generation WHERE name = {name}), '')
-FROM leases_installation
-"""
+_GENERATION: Final = f"""coalesce(
+    (SELECT generation FROM leases_generation WHERE name = {{name}}),
+    (SELECT '{GENERATION}' FROM leases_queue WHERE name = {{name}} AND origin IS NOT NULL), ''
+)"""
+GET_OPERATION_SCOPE: Final = f"SELECT id, {_GENERATION} FROM leases_installation"
 GET_SCOPE_IF_SUPPORTED: Final = f"{{frequent}} {GET_OPERATION_SCOPE} WHERE {IS_SUPPORTED}"
 # The caller appends a parenthesized list of names.
-LIST_GENERATIONS: Final = """
-SELECT resource, coalesce(generation, ''), result IS NOT NULL
-FROM lease LEFT JOIN leases_generation ON name = resource WHERE resource IN
+LIST_GENERATIONS: Final = f"""
+SELECT resource, {_GENERATION.format(name="resource")}, result IS NOT NULL
+FROM lease WHERE resource IN
 """

@@ -1,7 +1,7 @@
 """The queue's transactions: read jobs, apply pure transitions, and save the results."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache, partial, reduce
+from functools import partial
 from typing import NamedTuple
 
 from leasekit.backends.base import (
@@ -19,6 +19,7 @@ from leasekit.records import migrations, schema
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.records.events.recorder import recorder_for
+from leasekit.records.generated_names import has_generated_form
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.claims import (
@@ -29,12 +30,13 @@ from leasekit.records.jobs.claims import (
     SearchAction,
     claim_batch,
     find_refused,
+    look_ahead,
     take_turns,
     with_long_payloads,
 )
 from leasekit.records.jobs.endings import NO_EVIDENCE, Decision, Ending, Evidence, decide
-from leasekit.records.jobs.events import Describe, cancel_event
-from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
+from leasekit.records.jobs.events import FINAL_KINDS, Describe, cancel_event
+from leasekit.records.jobs.new_jobs import JobOptions, insert_job, refuse_conflicts
 from leasekit.records.jobs.outcomes import NO_RESULT, Verdict, VerdictKind
 from leasekit.records.jobs.rows import (
     Changes,
@@ -43,10 +45,14 @@ from leasekit.records.jobs.rows import (
     parse_lease_and_sink,
     transact,
 )
-from leasekit.records.jobs.transitions import AttemptState, JobRecord, Transition
+from leasekit.records.jobs.selection import GiveUpHook
+from leasekit.records.jobs.transitions import AttemptState, JobRecord, Origin, Transition
 from leasekit.records.leases import grants, rules, statements
 from leasekit.records.steps import sql as step_sql
 from leases import LARGEST, LeaseRow
+lazy from leasekit.records.tasks import sql as task_sql
+lazy from leasekit.records.tasks.locks import Locks
+lazy from leasekit.records.tasks.removal import remove_jobs
 
 
 class JobUpdate(NamedTuple):
@@ -112,6 +118,8 @@ class JobStore:
             request = request._replace(admission=narrowed)
         # Otherwise the query hides no job, so that `claim_batch` sees the first that has to wait.
         lock_next = self._next_jobs(sql.LOCK_NEXT_JOBS, request, narrowed or ADMIT_ALL)
+        if request.selection.has_tasks:
+            lock_next = [*self._next_jobs(task_sql.BRING_BACK, request, ADMIT_ALL), *lock_next]
         started_ms = clock()
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
@@ -124,16 +132,26 @@ class JobStore:
                 pass
 
         def apply(transaction: Transaction) -> QueueStep:
-            jobs = join_jobs(transaction.results[len(lock_next) :])
+            results = transaction.results
+            split = len(results) - len(read_endings)
+            transaction.results, jobs = results[:split], join_jobs(results[split:])
             return self._step(transaction, endings, jobs, request, started_ms)
 
-        return transact(self.session, [*lock_next, *_queries_for(endings)], apply)
+        read_endings = _queries_for(endings)
+        return transact(self.session, [*lock_next, *read_endings], apply)
 
     def _next_jobs(self, template: str, request: ClaimRequest, admission: Admission) -> list[Query]:
         """Return a query for each queue, which finds its next jobs that `admission` admits."""
-        search = self._search
-        parameters = {"grace_ms": request.grace_ms, "due_by": search.due_by, **admission._asdict()}
-        template = _with_count(template, request.slots + search.skipped_count)
+        search, selection = self._search, request.selection
+        parameters: Parameters = {
+            "grace_ms": request.grace_ms,
+            "due_by": search.due_by,
+            **admission._asdict(),
+            **selection.parameters,
+        }
+        # With the limit as a parameter, a server could not reuse its plan.
+        count = request.slots + search.skipped_count
+        template = sql.fill_in(selection.adapt(template), "count", count)
         return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
 
     def _make_room(self, request: ClaimRequest) -> Admission | None:
@@ -147,7 +165,10 @@ class JobStore:
         if not refused:
             return None
         self._search = self._search._replace(refused=frozenset(job.name for job in refused))
-        return reduce(Admission.beside, refused, request.admission)
+        admission = request.admission
+        for job in refused:
+            admission = admission.beside(job, request.max_attempts(job))
+        return admission
 
     def _step(
         self,
@@ -157,27 +178,41 @@ class JobStore:
         request: ClaimRequest,
         started_ms: int,
     ) -> QueueStep:
-        """Apply the endings to `jobs`, and claim from those that the first queries have locked."""
+        """Apply the endings to `jobs`, and claim from those that the last queries have locked."""
         self.pending = None  # from a transaction that ended in a conflict
-        found = transaction.results[: len(request.queues)]
+        found = transaction.results[-len(request.queues) :]
         candidates = take_turns(request, found, self._search.refused)
         changes = Changes(transaction, self._recorder)
         decisions = _decide_all(transaction, changes, endings, jobs)
 
         search, free_jobs = self._search, [each.job for each in candidates]
-        postponed = search.postpone(free_jobs, changes.now, has_standbys=transaction.has_standbys)
-        if postponed:
+        locks = None
+        if any(job.task.lock for job in free_jobs):
+            locks = Locks(transaction, free_jobs, request.excluded, request.grace_ms)
+        has_standbys = transaction.has_standbys
+        if postponed := search.postpone(free_jobs, locks, changes.now, has_standbys=has_standbys):
             changes.save()
             if postponed.action is SearchAction.PROMOTE:
+                parameters = {"due_by": postponed.due_by, **request.selection.parameters}
                 for queue, _ in request.queues:
-                    transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": postponed.due_by})
+                    transaction.execute(sql.PROMOTE, {**parameters, "queue": queue})
             return QueueStep(decisions, has_more=True, search=postponed)
 
-        claims, given_up, skipped_count = claim_batch(changes, candidates, request, started_ms)
+        claims, given_up, skipped_count = claim_batch(
+            changes, candidates, locks, request, started_ms
+        )
         claims = with_long_payloads(transaction, claims, candidates)
         changes.save()
+        waiting_count = len(locks.waiting) if locks else 0
+        if locks:
+            locks.save()
+        for job in given_up:
+            _add_hook(transaction, job, request.selection.rules_for(job).on_give_up)
         has_more = max(map(len, found)) == request.slots + search.skipped_count
-        has_more |= len(candidates) > len(claims) + len(given_up) + skipped_count
+        has_more |= len(candidates) > len(claims) + len(given_up) + skipped_count + waiting_count
+        if request.selection.has_tasks:  # other jobs may wait for a lock that this commit frees
+            has_more |= any(ending.claimed.task.lock for ending in endings)
+        skipped_count += look_ahead(waiting_count)
         search = Search(skipped_count=skipped_count, refused=search.refused)
         self.pending = QueueStep(decisions, claims, given_up, has_more, search)
         return self.pending
@@ -297,8 +332,16 @@ class JobStore:
 
         With `deadlines_ms`, select only completed names whose lease deadline is in that range.
         """
+        generated = list(filter(has_generated_form, names))
+        removed = remove_jobs(self.session, generated) if generated else ()
+        others = [name for name in names if name not in removed]
+        return len(removed) + (self._forget_but_keep_epochs(others, deadlines_ms) if others else 0)
+
+    def _forget_but_keep_epochs(
+        self, names: list[str], deadlines_ms: tuple[int, int] | None
+    ) -> int:
         migrations.read_version(self.session)  # these statements do not check it
-        forgotten = list(names)
+        forgotten = names.copy()
 
         def select_forgotten(rows: Iterable[Row]) -> None:
             forgotten[:] = (name for (name,) in rows)
@@ -337,19 +380,22 @@ class JobStore:
         names = {f"queue{turn}": queue for turn, (queue, _) in enumerate(request.queues)}
         queues = ", ".join(f"({{{name}}})" for name in names)
 
+        selection = request.selection
+        shared = {**names, **selection.parameters, "grace_ms": request.grace_ms}
+
         def select(*columns: str, **parameters: int) -> Row:
             template = sql.POLL.format(columns=", ".join(columns), queues=queues)
-            (row,) = self.session.poll(
-                (template, {**names, **parameters, "grace_ms": request.grace_ms})
-            )
+            (row,) = self.session.poll((selection.adapt(template), {**shared, **parameters}))
             return row
 
-        has_claimable, has_open = select(
-            sql.HAS_CLAIMABLE_JOB, sql.HAS_OPEN_JOB if checks_drained else "1"
+        has_claimable, has_free_lock, has_open = select(
+            sql.HAS_CLAIMABLE_JOB,
+            task_sql.HAS_JOB_BEHIND_FREE_LOCK if selection.has_tasks else "0",
+            sql.HAS_OPEN_JOB if checks_drained else "1",
         )
         if has_claimable and (admission := self._make_room(request)):
             (has_claimable,) = select(sql.HAS_ADMITTED_JOB, **admission._asdict())
-        return QueueState(bool(has_claimable), is_drained=not has_open)
+        return QueueState(bool(has_claimable or has_free_lock), is_drained=not has_open)
 
     def count_open_jobs(self, queue: str) -> int:
         """Return the number of jobs that are waiting or running."""
@@ -361,29 +407,19 @@ class JobStore:
         # "0" is the character after "/".
         return bool(self._select(sql.HAS_NAME_BETWEEN, low=f"{prefix}/", high=f"{prefix}0"))
 
-    def list_given_up(self, queue: str | None) -> list[str]:
-        """Return the names of the jobs that were given up, in one queue or in all."""
-        return self._list_remaining(sql.LIST_GIVEN_UP, queue=queue)
-
-    def list_completed(self, earliest_ms: int, latest_ms: int, *, after: str) -> list[str]:
-        """Return the next page of completed names whose lease deadline is in a range."""
-        return self._list_remaining(
-            sql.LIST_COMPLETED_PAGE, earliest=earliest_ms, latest=latest_ms, after=after
-        )
-
-    def _list_remaining(self, template: str, **parameters: str | int | None) -> list[str]:
+    def list_remaining(self, query: Query) -> list[str]:
         """List the names that a call has yet to change. An empty list acknowledges that call."""
-        (rows,) = self.session.read_replicated((template, parameters)).results
+        (rows,) = self.session.read_replicated(query).results
         return [name for (name,) in rows]
 
     def _select(self, template: str, **parameters: str | int | None) -> list[Row]:
         return self.session.read((template, parameters)).results[0]
 
 
-@cache
-def _with_count(template: str, count: int) -> str:
-    """With the limit as a parameter, a server could not reuse its plan."""
-    return template.replace("{count}", str(count))
+def _add_hook(transaction: Transaction, job: JobRecord, on_give_up: GiveUpHook | None) -> None:
+    """Add the hook's job for a job that the transaction gives up or makes unknown."""
+    if on_give_up and job.task.origin != Origin.HOOK:
+        insert_job(transaction, on_give_up(job))
 
 
 def _is_plain_success(ending: Ending) -> bool:
@@ -410,6 +446,8 @@ def _decide_all(
         new, events, verdict, _ = decision
         if old and new:
             changes.replace_job(old, new, verdict.result if verdict else NO_RESULT)
+            if new.state != old.state and new.state in FINAL_KINDS:
+                _add_hook(transaction, new, ending.on_give_up)
         changes.add_events(events, may_repeat=verdict is None or new is old)
         decisions.append(decision)
     return decisions

@@ -40,12 +40,30 @@ class OpenIntent(IntEnum):
     BYPASSED = 4  # a later attempt made another unrepeatable call, which may be a duplicate
 
 
+class Origin(StrEnum):
+    """Why the library has generated a job's name. It is stored in lower case."""
+
+    GENERATED = auto()  # by `Task.add` or by a schedule
+    HOOK = auto()  # for the task that `on_give_up` names
+
+
+class TaskColumns(NamedTuple):
+    """What a job of a task stores besides its payload. It never changes."""
+
+    name: str | None = None
+    lock: str | None = None
+    origin: str | None = None  # an Origin, or None if the program has named the job
+
+
+NO_TASK: Final = TaskColumns()
+
+
 class JobRecord(NamedTuple):
     """A job's rows in the queue table, the lease table and the sink."""
 
     name: str
     state: str  # "open", "done", "given up", "cancelled" or "unknown"
-    due: int  # earliest time of the next attempt, or 0 if the job is ready
+    due: int  # earliest time of the next attempt, or 0 if the job is ready; see also `complete`
     attempts: int
     epoch: int  # the initial epoch of the latest attempt, or 0
     attempt: AttemptState
@@ -56,6 +74,7 @@ class JobRecord(NamedTuple):
     sink: SinkRow  # has fence 0 if there is no row
     ready_at: int = 0  # when a ready job became due; orders the jobs of one priority
     open_intent: int = OpenIntent.NONE  # derived from the effect table
+    task: TaskColumns = NO_TASK
     floor: int = 0  # see `rules.grant`; only a claim reads it
 
     def is_held_by(self, lease: Lease) -> bool:
@@ -131,8 +150,11 @@ def claim(
         attempt = AttemptState.ENDED if job.attempt is AttemptState.COUNTED else job.attempt
         given_up = give_up(job, now, reason if reason.text else NO_ATTEMPTS)
         return given_up._replace(attempt=attempt, staging_dir=job.staging_dir)
+    is_generated = job.task.origin is not None
     try:
-        granted = rules.grant(job.lease, job.sink, worker, now, ttl_ms, job.floor)
+        granted = rules.grant(
+            job.lease, job.sink, worker, now, ttl_ms, job.floor, is_generated=is_generated
+        )
     except OverflowError as error:
         return give_up(job, now, Reason(str(error)))
     if granted is None:
@@ -155,16 +177,20 @@ def claim(
         sink=sink,
         ready_at=job.ready_at,
         open_intent=job.open_intent,
+        task=job.task,
     )
 
 
 def complete(job: JobRecord, lease: Lease, now: int) -> JobRecord:
-    """Record the job as done, with the value that its handler wrote to the sink, if any."""
+    """Record the job as done, with the value that its handler wrote to the sink, if any.
+
+    A task's job keeps the time in `due`, as any job does that is given up.
+    """
     completed, sink = rules.write_and_complete(job.lease, job.sink, lease, job.epoch, now)
     return JobRecord(
         name=job.name,
         state="done",
-        due=job.due,
+        due=now if job.task.name else job.due,
         attempts=job.attempts,
         epoch=job.epoch,
         attempt=AttemptState.ENDED,
@@ -174,6 +200,7 @@ def complete(job: JobRecord, lease: Lease, now: int) -> JobRecord:
         lease=completed,
         sink=sink,
         ready_at=job.ready_at,
+        task=job.task,
     )
 
 
@@ -262,6 +289,9 @@ def release(job: JobRecord, lease: Lease) -> JobRecord:
 def give_up(job: JobRecord, now: int, reason: Reason) -> JobRecord:
     """Prevent further attempts. With an open intent, the job becomes unknown."""
     state = "unknown" if job.open_intent else "given up"
+    if job.task.lock and job.lease.deadline:  # a stalled worker must not continue without the lock
+        lease, sink = rules.revoke(job.lease, job.sink, rules.LOCK_OWNER)
+        job = job._replace(lease=lease, sink=sink)
     return _set_state(job, state)._replace(due=now, reason=reason)
 
 

@@ -7,9 +7,11 @@ A row that does not exist is passed with zeros. Times are in milliseconds, by th
 from typing import Final
 
 from leasekit.errors import Cancelled
+from leasekit.records.generated_names import has_generated_form
 from leases import LARGEST, Lease, LeaseLost, LeaseRow, SinkRow, next_epoch
 
 CANCEL_OWNER: Final = "leases cancel"  # lets a holder distinguish a cancellation from a takeover
+LOCK_OWNER: Final = "the next holder of its lock"
 DEFAULT_RESULT: Final = "done"  # recorded for work that wrote no value to the sink
 
 
@@ -35,14 +37,24 @@ def is_fenced_off(row: LeaseRow, sink: SinkRow) -> bool:
 
 
 def grant(
-    row: LeaseRow, sink: SinkRow, owner: str, now: int, ttl_ms: int, floor: int
+    row: LeaseRow,
+    sink: SinkRow,
+    owner: str,
+    now: int,
+    ttl_ms: int,
+    floor: int,
+    *,
+    is_generated: bool = False,
 ) -> tuple[LeaseRow, SinkRow] | None:
     """Lease a free name with a new epoch, and seal the sink. Return None if it is held or done.
 
-    `floor` exceeds the epochs that a restore has lost, or is 0.
+    `floor` exceeds the epochs that a restore has lost, or is 0. `is_generated` says that the
+    library has made up the name for this job, so that no removed job can have had it.
     """
     if row.deadline > now or row.result is not None:
         return None
+    if row.epoch == 0 and not is_generated and has_generated_form(row.resource):
+        floor = max(floor, now)
     epoch = next_epoch(row.resource, row.epoch, max(sink.fence, floor))
     sealed = SinkRow(row.resource, epoch, sink.epoch, sink.seq, sink.value)
     return LeaseRow(row.resource, owner, epoch, now + ttl_ms, None), sealed
@@ -97,10 +109,10 @@ def result_of(sink: SinkRow, initial_epoch: int) -> str:
     return DEFAULT_RESULT if value is None else value
 
 
-def revoke(row: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:
+def revoke(row: LeaseRow, sink: SinkRow, owner: str = CANCEL_OWNER) -> tuple[LeaseRow, SinkRow]:
     """Fence off the holder of a name that is not done, and leave the name free."""
     epoch = _next_or_last_epoch(row, sink)
-    return LeaseRow(row.resource, CANCEL_OWNER, epoch, 0, None), sink._replace(fence=epoch)
+    return LeaseRow(row.resource, owner, epoch, 0, None), sink._replace(fence=epoch)
 
 
 def _next_or_last_epoch(row: LeaseRow, sink: SinkRow) -> int:

@@ -125,6 +125,11 @@ FORGET_RESULTS: Final = f"""
 {_CLEAR_RESULT} WHERE resource IN (SELECT name {FROM_FORGOTTEN}) AND result IS NOT NULL
 """
 
+# ---- Removing the finished jobs whose names the library has generated. `rules.grant` keeps their
+# epochs from being granted again. The caller appends a parenthesized list of names.
+
+REMOVE_NAMES: Final = "DELETE FROM sink WHERE resource IN", "DELETE FROM lease WHERE resource IN"
+
 # ---- For `leasekit.testing` only
 
 FROM_RESET: Final = "FROM leases_generation WHERE generation = {generation}"

@@ -15,6 +15,7 @@ from leasekit.backends.urls import locate
 from leasekit.records.jobs.claims import ClaimRequest
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.leases import grants
+from leasekit.tasks import Tasks
 from leases import Lease
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase
@@ -24,6 +25,10 @@ JOBS = 24
 NAMES = "(SELECT '{prefix}' || n AS name, n FROM generate_series(1, {count}) AS n) AS names"
 ADD_OPEN = f"""
 INSERT INTO leases_queue (name, state, due, ready_at) SELECT name, 'open', 0, n FROM {NAMES}
+"""
+ADD_WAITING = f"""
+INSERT INTO leases_queue (name, state, due, ready_at, lane, task, lock_name)
+SELECT name, 'open', 0, n, 'waiting for lock', 'task', 'lock' FROM {NAMES}
 """
 ADD_DONE = f"""
 INSERT INTO leases_queue (name, state, due, attempts, epoch, ready_at)
@@ -70,7 +75,8 @@ class PlanTest(PostgresMixin, HoldTestCase):
     def check_plans(self):
         self.execute(ADD_DONE, prefix="done/", count=PILE)
         self.execute(ADD_OPEN, prefix="open/", count=PILE)
-        workers = self.run_one_slot, self.run_batches, self.run_prepared
+        self.execute(ADD_WAITING, prefix="waiting/", count=PILE)
+        workers = self.run_one_slot, self.run_batches, self.run_prepared, self.run_tasks
         for use in self.poll, *workers, self.manage, self.hold:
             with self.subTest(use.__name__):
                 before = self.count_reads()
@@ -90,7 +96,7 @@ class PlanTest(PostgresMixin, HoldTestCase):
         with closing(JobStore(locate().session(5))) as store:
             for queues in ["default"], ["empty"], ["empty", "default", "other"]:
                 request = ClaimRequest(lambda job, now: job, queues=[(name, 0) for name in queues])
-                narrowed = request._replace(admission=request.admission._replace(attempts_below=1))
+                narrowed = request._replace(admission=request.admission._replace(spare_attempts=1))
                 for _ in range(2 * MIN_USES):  # before and after it is prepared
                     store.poll(request, checks_drained=True)
                     store.poll(narrowed)
@@ -125,6 +131,20 @@ class PlanTest(PostgresMixin, HoldTestCase):
         numbers = iter(range(JOBS))
         with suppress(KeyboardInterrupt):
             leasekit.work(handler, concurrency=concurrency)
+
+    def run_tasks(self):
+        def run(held, key=0):
+            if next(numbers, None) is None:
+                raise KeyboardInterrupt
+
+        numbers = iter(range(JOBS))
+        with leasekit.connect() as db:
+            tasks = Tasks(db, keep=0)
+            task = tasks.task(name="task", lock="{key}", priority=1, every=3600)(run)
+            names = [task.add(number // 2) for number in range(JOBS // 2)]
+            with suppress(KeyboardInterrupt):
+                tasks.work(concurrency=4)
+            leasekit.forget(*names, db=db)
 
     def manage(self):
         with leasekit.connect() as db:

@@ -193,7 +193,7 @@ class QueryPlanTest(PostgresQueueTestCase):
     def test_next_job_is_found_by_index_with_or_without_statistics(self) -> None:
         add("first")
         parameters = {"queue": "'default'", "grace_ms": 0, "count": 8, "due_by": "NULL"}
-        parameters |= Admission()._asdict()
+        parameters |= Admission()._asdict() | {"lane": "''", "max_attempts": 5}
         query = dialect.render_sql(sql.LOCK_NEXT_JOBS) % parameters
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             connection.execute(INSERT_MANY_JOBS)

@@ -26,7 +26,13 @@ from leasekit.records.jobs.outcomes import (
     VerdictKind,
 )
 from leasekit.records.jobs.rows import parse_job
-from leasekit.records.jobs.transitions import AttemptState, JobRecord, OpenIntent, Transition
+from leasekit.records.jobs.transitions import (
+    NO_TASK,
+    AttemptState,
+    JobRecord,
+    OpenIntent,
+    Transition,
+)
 from leasekit.records.leases import grants, rules, statements
 from leasekit.records.leases.rules import is_same_grant
 from leasekit.records.steps import intents
@@ -103,7 +109,7 @@ class Database(NamedTuple):
         ]
         state, attempts, epoch, attempt, owner, reason = self.job
         kind = OpenIntent.BYPASSED if self.is_bypassed() else max(kinds, default=OpenIntent.NONE)
-        columns = NAME, state, 0, attempts, epoch, attempt, owner, None, *reason, 0
+        columns = NAME, state, 0, attempts, epoch, attempt, owner, None, *reason, 0, *NO_TASK
         return parse_job((*columns, *self.lease[1:], *self.sink[1:], kind))[0]
 
     def read_step(self, step: str) -> StepRecord:

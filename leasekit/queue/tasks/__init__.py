@@ -1,0 +1,1 @@
+"""Tasks: the registry, the adding of their jobs, their schedules, and their worker."""

@@ -1,0 +1,78 @@
+"""Call a task's function for a job, and define the jobs that `on_give_up` adds.
+
+A hook's job stores the failed job's name, state, reason and epoch. It reads the arguments from that
+job, because both together could exceed the limits of a payload.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial, wraps
+from inspect import iscoroutinefunction
+from typing import Any, Final
+
+from leasekit.backends.base import Session
+from leasekit.holds.held import Held, gate_of
+from leasekit.queue.tasks.task import Definition, Task
+from leasekit.records import generated_names
+from leasekit.records.jobs import values
+from leasekit.records.jobs.new_jobs import JobOptions, NewJob
+from leasekit.records.jobs.transitions import JobRecord, Origin
+from leasekit.records.tasks.sql import GET_FAILED_JOB
+from leasekit.util.synchronous import run_synchronously
+
+SKIPPED_RESULT: Final = "skipped, because the job is no longer {state}"
+
+
+def new_hook_job(hook: Definition, failed: JobRecord) -> NewJob:
+    """Return the job that calls a hook for one that has become given up or unknown."""
+    name, state, reason = failed.name, failed.state, failed.reason.text or ""
+    payload = {"name": name, "state": state, "reason": reason, "epoch": failed.epoch}
+    lock = hook.signature.find_lock(hook.signature.bind((name, state, reason, {}), {}))
+    task = hook.name, lock, Origin.HOOK.value
+    options = JobOptions(hook.queue, hook.priority, 0, values.encode("the hook", payload), *task)
+    return NewJob(generated_names.new_name(hook.name), options)
+
+
+def new_handler(function: Callable[..., Any]) -> Callable[[Held], Any]:
+    """Return a handler that passes its job's arguments to a task's function."""
+
+    def call(held: Held) -> object:
+        if _is_hook_job(held):
+            return run_synchronously(_call_hook(function, held, is_async=False))
+        return function(held, **held.payload or {})
+
+    async def call_async(held: Held) -> object:
+        if _is_hook_job(held):
+            return await _call_hook(function, held, is_async=True)
+        return await function(held, **held.payload or {})
+
+    return wraps(function)(call_async if iscoroutinefunction(function) else call)
+
+
+def to_handler(handler: Callable[..., Any]) -> Callable[[Held], Any]:
+    """Return a handler as it is, or the one for a task, whose arguments are then the payload."""
+    return new_handler(handler._definition.function) if isinstance(handler, Task) else handler
+
+
+def _is_hook_job(held: Held) -> bool:
+    return held._claim is not None and held._claim.job.task.origin == Origin.HOOK
+
+
+async def _call_hook(function: Callable[..., Any], held: Held, *, is_async: bool) -> object:
+    read = partial(_read_hook_arguments, held)
+    arguments = await gate_of(held).call_database(read, is_async=is_async)
+    if arguments is None:
+        return SKIPPED_RESULT.format(state=held.payload["state"])
+    result = function(held, *arguments)
+    return await result if is_async else result
+
+
+def _read_hook_arguments(held: Held, session: Session) -> Sequence[object] | None:
+    """Return None if the failed job has left its state, even if it has failed again since."""
+    name, state, reason, epoch = (held.payload[key] for key in ("name", "state", "reason", "epoch"))
+    # A hook that cleans up cancels the job first, and its next attempt must finish that work.
+    states = [state] if held._claim and held._claim.is_first else [state, "cancelled"]
+    (rows,) = session.read((GET_FAILED_JOB, {"name": name})).results
+    for stored_state, stored_epoch, payload in rows:
+        if stored_state in states and stored_epoch == epoch:
+            return name, state, reason, values.decode("the payload", payload)
+    return None

@@ -1,0 +1,62 @@
+"""Validate the options of a schedule, and choose its timetable."""
+
+from datetime import UTC, timedelta, tzinfo
+from typing import Final
+lazy import zoneinfo
+
+from leasekit.errors import MAX_DELAY_SECONDS
+from leases import check_name, to_seconds
+lazy from leasekit.queue.tasks.cron import Cron
+lazy from leasekit.records.tasks.schedules import Timetable
+
+MIN_INTERVAL_SECONDS: Final = 0.1  # a worker looks at the time about twice as often
+
+
+class Interval:
+    """A `Timetable` whose times are the multiples of an interval."""
+
+    def __init__(self, interval_ms: int) -> None:
+        self.version = f"every {interval_ms} ms"
+        self._interval_ms = interval_ms
+
+    def find_times(self, now: int) -> tuple[int, int]:
+        """Return the latest time that is not after `now`, and the one that follows it."""
+        latest = now - now % self._interval_ms
+        return latest, latest + self._interval_ms
+
+
+def check_schedule(
+    cron: str | None, every: float | timedelta | None, timezone: str | tzinfo | None
+) -> Timetable | None:
+    """Validate those arguments of `Tasks.task`."""
+    if cron is not None and every is not None:
+        raise ValueError("a task has either cron or every, but not both")
+    if cron is not None:
+        check_name("cron", cron)
+        zone = _find_zone(timezone)
+        try:
+            return Cron(cron, zone)
+        except ValueError as error:
+            raise ValueError(f"invalid cron expression {cron!r}: {error}") from None
+    if timezone is not None:
+        raise ValueError("timezone requires cron")
+    if every is None:
+        return None
+    if not MIN_INTERVAL_SECONDS <= (seconds := to_seconds("every", every)) <= MAX_DELAY_SECONDS:
+        raise ValueError(f"every must be from {MIN_INTERVAL_SECONDS} seconds to 100 years")
+    return Interval(round(seconds * 1000))
+
+
+def _find_zone(timezone: str | tzinfo | None) -> tzinfo:
+    if timezone is None:
+        return UTC
+    # Other classes, such as those of pytz, can ignore `fold` or use a zone's historical offset.
+    key = str(timezone) if isinstance(timezone, tzinfo) else timezone
+    check_name("timezone", key)
+    try:
+        return UTC if key == "UTC" else zoneinfo.ZoneInfo(key)
+    except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:
+        raise ValueError(
+            f"unknown timezone {key!r}; use a name such as 'Europe/Berlin', and install the "
+            "package tzdata if the system has no time zones"
+        ) from None

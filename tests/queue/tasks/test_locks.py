@@ -1,0 +1,166 @@
+"""The locks of tasks: exclusion, waiting and fencing."""
+
+import threading
+from collections import Counter
+from contextlib import suppress
+from unittest import mock
+
+from leasekit import LeaseLost, Retry, cancel, history, hold, sql, status
+from leasekit.records.jobs import store
+from leasekit.tasks import Tasks
+from tests.queue.tasks.support import TaskTestCase, fail
+from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.slow import slow
+
+
+class LockTest(TaskTestCase):
+    def holders(self):
+        return self.rows("SELECT name, job FROM leases_lock ORDER BY name")
+
+    def test_one_job_for_each_lock_is_claimed_and_the_others_use_no_attempt(self):
+        one, other = self.define("one", lock="user/{key}"), self.define("other", lock="user/1")
+        names = [one.add(1), other.add(), one.add(2), one.add("1"), self.define("free").add()]
+        self.assertEqual(self.claim("one", "other", "free", slots=9), names[::2])
+        self.assertEqual(self.claim("one", "other", "free", slots=9), [])
+        self.assertEqual(self.holders(), [("user/1", names[0]), ("user/2", names[2])])
+        self.assertEqual(self.jobs("attempts"), [(1,), (0,), (1,), (0,), (1,)])
+
+    def test_lock_uses_defaults_and_can_be_long(self):
+        task = self.define("task", lock="{key}")
+        names = [task.add(key) for key in (None, "", "x" * 9000 + "a", "x" * 9000 + "b")]
+        task.add()
+        task.add("x" * 9000 + "a")
+        self.assertEqual(self.claim("task", slots=9), names)
+
+    def test_waiting_jobs_take_no_slot_and_then_run_in_order(self):
+        def hold_until_the_free_job_has_run(held):
+            return has_run.wait(TIMEOUT_SECONDS)
+
+        has_run = threading.Event()
+        locked = self.define("locked", action=hold_until_the_free_job_has_run, lock="lock")
+        for key in range(6):
+            locked.add(key)
+        self.define("free", action=lambda held: has_run.set() or True).add()
+        self.tasks.work(concurrency=2)
+        self.assertEqual([call[1] for call in self.calls if call != "free"], list(range(6)))
+        self.assertEqual(self.jobs("result, attempts, epoch"), [("true", 1, 1)] * 7)
+        self.assertEqual(self.holders(), [])
+
+    @slow
+    def test_draining_one_lock_reads_a_bounded_number_of_rows_for_each_job(self):
+        def take_turns(request, found, refused, original=store.take_turns):
+            counts.update(rows=sum(map(len, found)), transactions=1)
+            return original(request, found, refused)
+
+        counts, task = Counter(), self.define("task", lock="lock")
+        for _ in range(count := 1000):
+            task.add()
+        with mock.patch.object(store, "take_turns", take_turns):
+            self.tasks.work(concurrency=8, ttl=3600)
+        self.assertEqual(self.states(), ["done"] * count)
+        self.assertLess(counts["rows"], 3 * count)
+        self.assertLess(counts["transactions"], 3 * count)
+
+    def test_jobs_that_are_not_running_block_nobody(self):
+        def leave_unknown(held):
+            with suppress(RuntimeError):
+                held.effect("step", fail)
+
+        def postpone(held):
+            if held.epoch == 1:
+                raise Retry(after=60)
+
+        self.define("delayed", lock="lock").using(delay=120).add()
+        self.define("postponed", action=postpone, lock="lock").add()
+        self.define("backing off", action=fail, attempts=2, lock="lock").add()
+        self.define("given up", action=fail, attempts=1, lock="lock").add()
+        self.define("unknown", action=leave_unknown, attempts=1, lock="lock").add()
+        self.define("last", lock="lock").add()
+        self.tasks.work(concurrency=1)
+        self.assertEqual(self.calls[4:], ["last", "backing off", "postponed", "delayed"])
+        self.assertEqual(self.holders(), [])
+
+    def test_waiting_job_that_is_cancelled_or_unserved_blocks_nobody(self):
+        others = Tasks()
+        holder = self.define("holder", others, lock="lock").add()
+        self.define("unserved", others, lock="lock").add()
+        task = self.define("task", lock="lock")
+        first, _ = task.add(1), task.add(2)
+        self.assertEqual(self.claim("holder", "unserved", "task", slots=9), [holder])
+        cancel(first)
+        cancel(holder)
+        self.assertEqual(self.holders(), [])
+        self.tasks.work()
+        self.assertEqual(self.calls, [("task", 2)])
+
+    def test_waiting_job_keeps_the_worker_until_a_dead_holders_lease_expires(self):
+        self.define("holder", Tasks(), lock="lock").add()
+        self.define("task", lock="lock").add()
+        self.claim("holder")
+        self.clock.sleep(599)
+        self.tasks.work()
+        self.assertEqual(self.calls, ["task"])
+        self.assertGreater(self.clock.offset_ns, 599.5 * 10**9)
+
+    def test_dead_holder_and_its_rival_can_be_found_together(self):
+        for attempts in 1, 2:
+            for priority in -1, 1:
+                with self.subTest(attempts=attempts, priority=priority):
+                    tasks = Tasks()
+                    dead = self.define("dead", tasks, lock="lock", attempts=attempts).add()
+                    self.claim("dead")
+                    self.expire_leases()
+                    rival = self.define("rival", tasks, lock="lock", priority=priority).add()
+                    tasks.work(concurrency=4)
+                    states = [status(name).jobs[0].state for name in (dead, rival)]
+                    self.assertEqual(states, ["done" if attempts == 2 else "given up", "done"])
+                    self.assertEqual(self.holders(), [])
+
+    def test_locks_do_not_share_names_with_holds_or_jobs(self):
+        self.define("task", lock="name").using(name="job").add()
+        self.define("other", lock="job").add()
+        with hold("name"):
+            self.assertEqual(len(self.claim("task", "other", slots=2)), 2)
+
+    def check_stalled_holder(self, take_over):
+        """Return the events of a job whose first attempt stalls while `take_over` runs."""
+
+        def stall(held):
+            if held.epoch == 1:
+                self.expire_leases()
+                take_over()
+                self.assertRaises(LeaseLost, held.effect, "step", self.calls.append)
+                with self.assertRaises(LeaseLost), self.transaction(connection):
+                    sql.fence(connection, held)
+                self.calls.append(held.lost.is_set())
+
+        connection = self.connect_application()
+        name = self.define("stalled", action=stall, lock="lock").add()
+        self.tasks.work()
+        self.assertIn(True, self.calls)
+        return [event.event for event in history(name)]
+
+    def test_holder_that_has_lost_its_lock_can_neither_write_nor_complete(self):
+        rivals = Tasks()
+        rival = self.define("rival", rivals, lock="lock")
+        events = self.check_stalled_holder(lambda: (rival.add(), rivals.work()))
+        self.assertEqual(self.calls, ["stalled", "rival", True, "stalled"])
+        self.assertEqual(events[-3:], ["rejected", "taken_over", "succeeded"])
+        self.assertEqual(self.jobs("attempts"), [(2,), (1,)])
+
+    def test_holder_that_is_given_up_loses_its_lock(self):
+        rivals = Tasks()
+        self.define("stalled", rivals, lock="lock", attempts=1)
+        self.check_stalled_holder(rivals.work)
+        self.assertEqual((self.states(), self.holders()), (["given up"], []))
+
+    def test_worker_does_not_take_a_lock_from_its_own_job(self):
+        def stall(held):
+            self.expire_leases()
+            self.define("rival", Tasks(), lock="lock").add()
+            self.wait_until(lambda: self.jobs("lane")[1] != ("tasks",) or "rival" in self.calls)
+
+        self.define("stalled", action=stall, lock="lock").add()
+        self.define("rival", lock="lock")
+        self.tasks.work(concurrency=2)
+        self.assertEqual(self.calls, ["stalled", "rival"])
