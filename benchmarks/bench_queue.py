@@ -13,6 +13,7 @@
 parts (default: all):
   service        `add`, `work` and `result` for each job, relative to huey and procrastinate
   limit          the same path with a time limit, relative to one without
+  tasks          a task's `add` and run relative to a plain job's, and many jobs behind one lock
   huey           throughput without results, relative to huey and litequeue, with 1 and 8 processes
   threads        throughput relative to huey, with 8 threads in one process
   procrastinate  throughput relative to procrastinate on PostgreSQL, at concurrency 8
@@ -37,6 +38,7 @@ Measurements whose requirements are missing are reported and skipped.
 
 --first-case shortens these parts:
   service, latency, calls  to SQLite
+  tasks                    to SQLite
   huey                     to one process
   threads, procrastinate   to empty jobs
   pgqueuer, steps, idle    to a direct connection
@@ -72,11 +74,13 @@ from benchmarks.queue_scaling import (
 )
 from benchmarks.queue_service import compare_services, measure_limit
 from benchmarks.queue_steps import compare_steps
+from benchmarks.queue_tasks import measure_tasks
 from benchmarks.queue_throughput import compare_processes, compare_procrastinate, compare_threads
 
 PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "service": compare_services,
     "limit": measure_limit,
+    "tasks": measure_tasks,
     "huey": compare_processes,
     "threads": compare_threads,
     "procrastinate": compare_procrastinate,

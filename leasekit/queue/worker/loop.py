@@ -230,9 +230,9 @@ class Worker:
 
     def _do_chores(self) -> bool:
         """Call the chores that are due. Return whether one has more to do."""
-        has_more = False
+        has_more, now = False, time.monotonic()
         for chore, due_at in self.chores.items():
-            if (now := time.monotonic()) >= due_at and not self.is_draining():
+            if now >= due_at and not self.is_draining():
                 delay = self.wait_out(partial(chore, self._open_store().session))
                 self.chores[chore] = now + delay
                 self._poller.forget_state()

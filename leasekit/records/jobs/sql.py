@@ -202,12 +202,13 @@ FROM (
         coalesce({{ascii_length}}(payload), 0) AS payload_bytes,
         CASE WHEN {{ascii_length}}(payload) <= {MAX_INLINE_BYTES} THEN payload END AS payload,
         {JOB_COLUMNS}
-    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_ADMITTED} AND {IS_FREE}
+    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {IS_SERVED} AND {IS_FREE}
     ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job
 LEFT JOIN lease ON lease.resource = name
 LEFT JOIN sink ON sink.resource = name
 """
+LOCK_ADMITTED_JOBS: Final = LOCK_NEXT_JOBS.replace(IS_SERVED, _IS_ADMITTED)
 LIST_NEXT_JOBS: Final = LOCK_NEXT_JOBS.replace("{skip_locked}", "")
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
 # Columns for POLL. The order keeps the planner on the index, and EXISTS would discard it.
@@ -247,6 +248,9 @@ _NEW_ROWS: Final = f"""
 ON CONFLICT (name) DO NOTHING
 """
 ADD: Final = f"{{frequent}} INSERT INTO {{schema}}leases_queue ({_NEW_COLUMNS}) SELECT {_NEW_ROWS}"
+ADD_PLAIN: Final = (  # each parameter takes time to bind
+    ADD.replace("{task}", "NULL").replace("{lock}", "NULL").replace("{origin}", "NULL")
+)
 ADD_ONE: Final = (  # in a transaction of the worker
     ADD.replace("{each_name}", "{name}").replace("{each_value}", "NULL").replace("{from_names}", "")
 )

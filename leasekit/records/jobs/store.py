@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from leasekit.backends.base import (
     BulkChange,
@@ -23,7 +23,6 @@ from leasekit.records.generated_names import has_generated_form
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.claims import (
-    ADMIT_ALL,
     Claim,
     ClaimRequest,
     Search,
@@ -53,6 +52,8 @@ from leases import LARGEST, LeaseRow
 lazy from leasekit.records.tasks import sql as task_sql
 lazy from leasekit.records.tasks.locks import Locks
 lazy from leasekit.records.tasks.removal import remove_jobs
+
+BRING_BACK_MS: Final = 100  # between the searches for free locks, while a worker meets no lock
 
 
 class JobUpdate(NamedTuple):
@@ -94,6 +95,7 @@ class JobStore:
         self.session = session
         self.pending: QueueStep | None = None
         self._search = Search()
+        self._brought_back_ms = 0  # when the jobs behind free locks last were; 0 if that is due
         migrations.prepare_queue(session)
         self._recorder = recorder_for(session)
 
@@ -116,11 +118,13 @@ class JobStore:
     def _commit_step(self, endings: Sequence[Ending], request: ClaimRequest) -> QueueStep:
         if narrowed := self._make_room(request):
             request = request._replace(admission=narrowed)
-        # Otherwise the query hides no job, so that `claim_batch` sees the first that has to wait.
-        lock_next = self._next_jobs(sql.LOCK_NEXT_JOBS, request, narrowed or ADMIT_ALL)
-        if request.selection.has_tasks:
-            lock_next = [*self._next_jobs(task_sql.BRING_BACK, request, ADMIT_ALL), *lock_next]
+            lock_next = self._next_jobs(sql.LOCK_ADMITTED_JOBS, request, **narrowed._asdict())
+        else:  # the query hides no job, so that `claim_batch` sees the first that has to wait
+            lock_next = self._next_jobs(sql.LOCK_NEXT_JOBS, request)
         started_ms = clock()
+        if request.selection.has_tasks and abs(started_ms - self._brought_back_ms) >= BRING_BACK_MS:
+            self._brought_back_ms = started_ms
+            lock_next = [*self._next_jobs(task_sql.BRING_BACK, request), *lock_next]
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
         if all(map(_is_plain_success, endings)):
@@ -140,13 +144,13 @@ class JobStore:
         read_endings = _queries_for(endings)
         return transact(self.session, [*lock_next, *read_endings], apply)
 
-    def _next_jobs(self, template: str, request: ClaimRequest, admission: Admission) -> list[Query]:
-        """Return a query for each queue, which finds its next jobs that `admission` admits."""
+    def _next_jobs(self, template: str, request: ClaimRequest, **admission: int) -> list[Query]:
+        """Return the query for each queue."""
         search, selection = self._search, request.selection
         parameters: Parameters = {
             "grace_ms": request.grace_ms,
             "due_by": search.due_by,
-            **admission._asdict(),
+            **admission,
             **selection.parameters,
         }
         # With the limit as a parameter, a server could not reuse its plan.
@@ -158,7 +162,7 @@ class JobStore:
         """If the first job of a queue has to wait, return the admission for the jobs behind it."""
         if request.admission.admits_all():
             return None
-        queries = self._next_jobs(sql.LIST_NEXT_JOBS, request._replace(slots=1), ADMIT_ALL)
+        queries = self._next_jobs(sql.LIST_NEXT_JOBS, request._replace(slots=1))
         refused = [
             job for each in queries if (job := find_refused(request, self.session.read(each)))
         ]
@@ -186,9 +190,13 @@ class JobStore:
         decisions = _decide_all(transaction, changes, endings, jobs)
 
         search, free_jobs = self._search, [each.job for each in candidates]
-        locks = None
-        if any(job.task.lock for job in free_jobs):
-            locks = Locks(transaction, free_jobs, request.excluded, request.grace_ms)
+        locks, frees_lock = None, False
+        if request.selection.has_tasks:
+            frees_lock = any(ending.claimed.task.lock for ending in endings)
+            if any(job.task.lock for job in free_jobs):
+                locks = Locks(transaction, free_jobs, request.excluded, request.grace_ms)
+            if locks or frees_lock:
+                self._brought_back_ms = 0
         has_standbys = transaction.has_standbys
         if postponed := search.postpone(free_jobs, locks, changes.now, has_standbys=has_standbys):
             changes.save()
@@ -210,8 +218,7 @@ class JobStore:
             _add_hook(transaction, job, request.selection.rules_for(job).on_give_up)
         has_more = max(map(len, found)) == request.slots + search.skipped_count
         has_more |= len(candidates) > len(claims) + len(given_up) + skipped_count + waiting_count
-        if request.selection.has_tasks:  # other jobs may wait for a lock that this commit frees
-            has_more |= any(ending.claimed.task.lock for ending in endings)
+        has_more |= frees_lock
         skipped_count += look_ahead(waiting_count)
         search = Search(skipped_count=skipped_count, refused=search.refused)
         self.pending = QueueStep(decisions, claims, given_up, has_more, search)
@@ -317,8 +324,9 @@ class JobStore:
         """
         check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
         announcement = None if options.delay_ms else (options.queue, sql.HAS_BACKLOG)
+        add = sql.ADD if options.task else sql.ADD_PLAIN
         change = BulkChange(
-            names, [sql.ADD], options._asdict(), check, sql.ADD_NUMBERED, payloads, (), announcement
+            names, [add], options._asdict(), check, sql.ADD_NUMBERED, payloads, (), announcement
         )
         try:
             (count,) = self.session.execute_for_names(change)
@@ -393,6 +401,8 @@ class JobStore:
             task_sql.HAS_JOB_BEHIND_FREE_LOCK if selection.has_tasks else "0",
             sql.HAS_OPEN_JOB if checks_drained else "1",
         )
+        if has_free_lock:
+            self._brought_back_ms = 0
         if has_claimable and (admission := self._make_room(request)):
             (has_claimable,) = select(sql.HAS_ADMITTED_JOB, **admission._asdict())
         return QueueState(bool(has_claimable or has_free_lock), is_drained=not has_open)

@@ -5,8 +5,8 @@ lasts. The transaction that ends the attempt deletes the row. If the lease expir
 job to take the lock revokes that lease, so everything that checks the lease also checks the lock.
 
 A job that finds its lock held is *set aside* in that lock's lane of the index, which no search for
-jobs reads. Every claim first brings back one job for each lock that is free. It does not depend on
-the holder to do so, because that can die.
+jobs reads. A claim first brings back one job for each lock that is free. Any worker does so,
+because the holder can die.
 """
 
 from collections.abc import Container, Iterable

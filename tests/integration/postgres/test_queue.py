@@ -27,7 +27,6 @@ from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
 from leasekit.postgres import fresh
 from leasekit.records.jobs import sql, transitions
-from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.claims import ClaimRequest
 from leasekit.records.jobs.rows import job_queries
 from leasekit.records.jobs.store import JobStore
@@ -193,7 +192,7 @@ class QueryPlanTest(PostgresQueueTestCase):
     def test_next_job_is_found_by_index_with_or_without_statistics(self) -> None:
         add("first")
         parameters = {"queue": "'default'", "grace_ms": 0, "count": 8, "due_by": "NULL"}
-        parameters |= Admission()._asdict() | {"lane": "''", "max_attempts": 5}
+        parameters |= {"lane": "''", "max_attempts": 5}
         query = dialect.render_sql(sql.LOCK_NEXT_JOBS) % parameters
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             connection.execute(INSERT_MANY_JOBS)

@@ -21,7 +21,6 @@ from leasekit.holds.files.publish import StagedFile
 from leasekit.holds.lease_client import acquire
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.worker.attempt import Attempt
-from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.selection import PLAIN_JOBS
 from leasekit.records.jobs.sql import LOCK_NEXT_JOBS
 from leasekit.records.jobs.store import JobStore
@@ -97,7 +96,7 @@ class WorkTest(QueueTestCase):
         add(*(f"open/{number}" for number in range(30)))
         numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)"
         parameters = {"now": 0, "grace_ms": 0, "queue": "default", "count": 1, "due_by": None}
-        parameters |= Admission()._asdict() | PLAIN_JOBS.parameters
+        parameters |= PLAIN_JOBS.parameters
         claim_steps = {}
         scan_steps = {}
         for completed in (1_000, 10_000):
