@@ -1,12 +1,12 @@
 """Automatically renewed leases, fenced file publishing and a job queue, built on `leases`.
 
 `hold` runs a block under a lease, and `edit` changes a shared file. `work` runs the jobs in a
-queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines`
-has asyncio versions of `hold`, `edit`, `add`, `work` and `result`. `leasekit.sql` fences the
-application's own database transactions. `Held.effect` keeps retries from repeating an external
-call, and `resolve` settles one whose outcome is unknown. `Held.tool` does the same for an agent's
-tools, and `leasekit.langgraph` fences its checkpoints. `history` returns what happened to each
-name, within the limits that `retention` sets.
+queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.tasks`
+runs decorated functions as jobs. `leasekit.coroutines` has asyncio versions of `hold`, `edit`,
+`add`, `work` and `result`. `leasekit.sql` fences the application's own database transactions.
+`Held.effect` keeps retries from repeating an external call, and `resolve` settles one whose outcome
+is unknown. `Held.tool` does the same for an agent's tools, and `leasekit.langgraph` fences its
+checkpoints. `history` returns what happened to each name, within the limits that `retention` sets.
 
 Durations are numbers of seconds or `datetime.timedelta` objects. The database stores deadlines as
 milliseconds of Unix time, so code that uses `leases` directly on the same database must use those

@@ -150,7 +150,7 @@ class Changed(LeasesError):
 
 
 class JobConflict(LeasesError, ValueError):
-    """`add` was refused because a job of that name has a different payload or queue.
+    """`add` was refused because a job of that name has a different payload, queue or task.
 
     No job was added. Use a new name, or `forget` the existing job once it has finished. This
     exception is also a `ValueError`.

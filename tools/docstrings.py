@@ -15,6 +15,7 @@ COMMON_ARGUMENTS = {"epoch", "lease", "leases", "now", "owner", "resource", "sin
 # Internal names that appear in public signatures, and what they mean to a caller.
 PUBLIC_SPELLINGS = {
     "DatabaseArgument": "str | os.PathLike[str] | Database | None",
+    "DatabaseSource": "str | os.PathLike[str] | Database | Callable | None",
     "AsyncHandler": "Callable[[Held], Awaitable[object]]",
     "AsyncHook": "Callable[[Held], AbstractContextManager | AbstractAsyncContextManager]",
     "Handler": "Callable[[Held], object]",

@@ -21,6 +21,7 @@ from tools.repeats import Repeats
 PAGES = {
     "leases.md": ["leases"],
     "leasekit.md": ["leasekit"],
+    "tasks.md": ["leasekit.tasks"],
     "coroutines.md": ["leasekit.coroutines"],
     "sql.md": ["leasekit.sql", "leasekit.sql.coroutines"],
     "agents.md": ["leasekit.agents"],

@@ -11,22 +11,17 @@ import django
 from django.core.management import call_command
 from django.db import transaction
 
-import leasekit
-
-from .project.database import queue_url
-
 os.environ["DJANGO_SETTINGS_MODULE"] = f"{__package__}.project.settings"
 django.setup()
 
-from .models import Invoice, confirm, place_order  # noqa: E402  # needs setup
+from .models import Invoice, place_order, tasks  # noqa: E402  # needs setup
 
 call_command("migrate", fake_initial=True, verbosity=0)  # keeps any tables that exist
-db = leasekit.connect(queue_url())
 
 place_order("kept@example.com")
 with transaction.atomic():
     place_order("rolled-back@example.com")
     transaction.set_rollback(True)
 
-leasekit.work(confirm, db=db)
+tasks.work()
 print("invoices:", Invoice.objects.count())

@@ -4,8 +4,12 @@ from django.core.mail import DNS_NAME, EmailMessage
 from django.db import connection, models, transaction
 
 from leasekit import Held, sql
+from leasekit.tasks import Tasks
 
+from .database import queue_url
 from .mail import send
+
+tasks = Tasks(db=queue_url)
 
 
 class Order(models.Model):
@@ -23,15 +27,15 @@ class Invoice(models.Model):
 def place_order(email: str) -> None:
     """Call this from a view. The job exists if and only if the order does."""
     with transaction.atomic():
-        order = Order.objects.create(email=email)
-        sql.add(connection, f"confirm/{order.pk}", payload=order.pk)
+        confirm.using(connection=connection).add(Order.objects.create(email=email).pk)
 
 
-def confirm(held: Held) -> None:
-    """Run one job. Pass this function to `leasekit.work`."""
+@tasks.task(limit=120)
+def confirm(held: Held, order_id: int) -> None:
+    """Write the order's invoice, and send its email."""
     with transaction.atomic():
         sql.fence(connection, held)
-        order = Order.objects.get(pk=held.payload)
+        order = Order.objects.get(pk=order_id)
         if sql.record_once(connection, held, "invoice"):
             Invoice.objects.create(order=order)
     message = EmailMessage(f"Order {order.pk}", "Thanks!", to=[order.email])

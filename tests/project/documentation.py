@@ -76,11 +76,13 @@ class ExampleTest(CommandTest):
         commands = re.findall(r"(?m)^\$ (.*)$", session)
         return self.shell("\n".join(commands)), re.sub(r"(?m)^\$ .*\n", "", session)
 
-    def check_program(self, source):
+    def check_program(self, source, stderr=""):
         """Assert that a program succeeds and prints what its `# prints:` comments say."""
         (self.folder / "program.py").write_text(source, encoding="utf-8")
         expected = "".join(re.findall(r"# prints: (.*\n)", source))
-        self.assertEqual(self.leases("program.py", program=(sys.executable,)), (0, expected, ""))
+        *outcome, errors = self.leases("program.py", program=(sys.executable,))
+        self.check_output(errors, stderr)
+        self.assertEqual(outcome, [0, expected])
 
     def check_session(self, session):
         """Assert that a session prints what it shows."""

@@ -88,10 +88,18 @@ class PythonExamplesTest(ExampleTest):
         self.check_page("docs/guides/queue.md")
 
     @slow
+    def test_tasks_guide(self):
+        *programs, notify, clean_up = code_blocks("docs/guides/tasks.md", "python")
+        for program in programs:
+            self.check_program(program)
+        for program in notify, clean_up:
+            self.check_program(program, stderr="'.../@...' was given up: ...")
+
+    @slow
     @requires_leasekit_sql
     def test_applications_guide(self):
         # tests/integration/drivers/test_web_guide.py runs the first two, which need FastAPI.
-        _web, _worker, *programs = code_blocks("docs/guides/applications.md", "python")
+        _jobs, _web, *programs = code_blocks("docs/guides/applications.md", "python")
         self.assertIn("# prints:", "".join(programs))
         for program in programs:
             self.check_program(program)

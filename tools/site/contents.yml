@@ -19,6 +19,7 @@ subtrees:
       - file: docs/guides/queue
   - caption: Applications
     entries:
+      - file: docs/guides/tasks
       - file: docs/guides/applications
       - file: docs/guides/django
       - file: docs/guides/testing-handlers
@@ -51,6 +52,7 @@ subtrees:
       - file: docs/reference/api
       - file: docs/reference/leases
       - file: docs/reference/leasekit
+      - file: docs/reference/tasks
       - file: docs/reference/coroutines
       - file: docs/reference/sql
       - file: docs/reference/agents

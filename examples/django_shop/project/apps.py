@@ -6,7 +6,7 @@ from django.db.models.signals import post_migrate
 
 from leasekit import add, sql
 
-from .database import queue_url
+from ..database import queue_url
 
 
 def create_queue(using: str, **_: object) -> None:

@@ -1,13 +1,12 @@
-"""Test the view and the handler."""
+"""Test the view and the task."""
 
 from django.core import mail
 from django.test import TransactionTestCase
 
-from leasekit import work
 from leasekit.testing import check_replay, reset
 
-from ..models import Invoice, Order, confirm
-from .database import queue_url
+from ..database import queue_url
+from ..models import Invoice, Order, confirm, tasks
 
 
 class ConfirmTest(TransactionTestCase):
@@ -20,10 +19,11 @@ class ConfirmTest(TransactionTestCase):
     def test_order_is_confirmed(self) -> None:
         """Run the job that the view has added."""
         self.client.post("/orders", {"email": "ada@example.com"})
-        self.assertEqual(work(confirm, db=queue_url(), attempts=1), [])
+        self.assertEqual(tasks.work(), [])
         self.assertEqual((Invoice.objects.count(), len(mail.outbox)), (1, 1))
 
     def test_retry_repeats_nothing(self) -> None:
-        """Run the handler twice for one job."""
-        check_replay(confirm, payload=Order.objects.create(email="ada@example.com").pk)
+        """Run the task twice for one job."""
+        order = Order.objects.create(email="ada@example.com")
+        check_replay(confirm, payload={"order_id": order.pk})
         self.assertEqual((Invoice.objects.count(), len(mail.outbox)), (1, 1))

@@ -8,7 +8,7 @@ from typing import Any, Concatenate, Final, overload
 from leasekit.holds.held import Held
 from leasekit.queue.tasks.arguments import TaskSignature
 from leasekit.queue.tasks.database import CurrentDatabase, DatabaseSource
-from leasekit.queue.tasks.task import Definition, Task
+from leasekit.queue.tasks.task import Definition, Task, new_task
 from leasekit.queue.tasks.timetables import check_schedule
 from leasekit.records.jobs.names import check_job_name
 from leasekit.records.jobs.new_jobs import check_new_jobs
@@ -137,7 +137,7 @@ class Tasks:
                 on_give_up=hook_name,
                 keep_seconds=keep_seconds,
             )
-            return Task(definition, self._database)
+            return new_task(definition, self._database)
 
         return register if function is None else register(function)
 

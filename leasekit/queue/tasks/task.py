@@ -58,15 +58,12 @@ class Task[**Arguments, Result]:
     one task use another as a part of its own job.
     """
 
+    _definition: Definition
+    _database: CurrentDatabase
     _job_name: str | None = None
     _delay_ms = 0
     _connection: object = None
     _schema: str | None = None
-
-    def __init__(self, definition: Definition, database: CurrentDatabase) -> None:
-        update_wrapper(self, definition.function, updated=())
-        self._definition = definition
-        self._database = database
 
     def __repr__(self) -> str:
         return f"<Task {self._definition.name!r}>"
@@ -163,6 +160,14 @@ class Task[**Arguments, Result]:
             return definition.new_job(self._job_name, arguments, None, self._delay_ms)
         name = generated_names.new_name(definition.name)
         return definition.new_job(name, arguments, Origin.GENERATED, self._delay_ms)
+
+
+def new_task(definition: Definition, database: CurrentDatabase) -> Task[..., Any]:
+    """Return the object that stands for a decorated function."""
+    task: Task[..., Any] = Task()
+    update_wrapper(task, definition.function, updated=())
+    task._definition, task._database = definition, database
+    return task
 
 
 def _add_job(job: NewJob, db: Database) -> None:

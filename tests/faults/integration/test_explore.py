@@ -30,7 +30,8 @@ INSERT = "INSERT INTO payment VALUES (100)"
 DJANGO_SHOP_TEST = """
 from pathlib import Path
 from django.test import override_settings
-from examples.django_shop.__main__ import Invoice, confirm
+import examples.django_shop.__main__
+from examples.django_shop.models import Invoice, confirm
 from leasekit.testing import explore
 
 def read_shop():
@@ -41,7 +42,7 @@ files = "django.core.mail.backends.filebased.EmailBackend"
 with override_settings(EMAIL_BACKEND=files, EMAIL_FILE_PATH="mail"):
     summary = explore(
         confirm,
-        payload=Invoice.objects.get().order_id,
+        payload={"order_id": Invoice.objects.get().order_id},
         setup=lambda: Invoice.objects.all().delete(),
         observe=read_shop,
         check=lambda state: state in [(1, 0), (1, 1)],

@@ -16,24 +16,22 @@ from tests.support.commands import ROOT, TIMEOUT_SECONDS, CommandTest
 
 PROJECT = sys.executable, "-B", str(ROOT / "examples/django_shop/manage.py")
 
-# The handler fails once after each of its steps.
+# The task fails once after each of its steps.
 FAILING_SHOP = """
-import runpy
+import contextlib, functools, runpy
 from unittest import mock
-import leasekit
+from leasekit.tasks import Tasks
 
-def work(handler, **options):
-    def unreliable(held):
-        if held.attempt == 1:
-            held.effect = mock.Mock(side_effect=OSError("before the email"))
-        handler(held)
-        if held.attempt == 2:
-            raise OSError("after the email")
+@contextlib.contextmanager
+def unreliable(held):
+    if held.attempt == 1:
+        held.effect = mock.Mock(side_effect=OSError("before the email"))
+    yield
+    if held.attempt == 2:
+        raise OSError("after the email")
 
-    with mock.patch("leasekit.records.jobs.transitions.MAX_BACKOFF_MS", 10):
-        real_work(unreliable, **options)
-
-real_work, leasekit.work = leasekit.work, work
+mock.patch("leasekit.records.jobs.transitions.MAX_BACKOFF_MS", 10).start()
+Tasks.work = functools.partialmethod(Tasks.work, around=unreliable)
 runpy.run_module("examples.django_shop", run_name="__main__")
 """
 # Another project, which installs the shop as it could in 0.24.0.
@@ -91,8 +89,8 @@ class DjangoProjectTest(DjangoProjectMixin, CommandTest):
         self.assertIn("Ran 2 tests", self.manage(PROJECT, "test", "django_shop"))
         self.manage(PROJECT, "makemigrations", "--check", "--dry-run")
         self.manage(PROJECT, "migrate")
-        self.check_email_outcomes(PROJECT, "django_shop.project", "django_shop.models")
-        self.check_url(PROJECT, "django_shop.project")
+        self.check_email_outcomes(PROJECT, "django_shop.models")
+        self.check_url(PROJECT, "django_shop")
         self.manage(PROJECT, "migrate", "django_shop", "zero")
         with psycopg.connect(self.url) as connection:
             steps = connection.execute("SELECT count(*) FROM leases_operation").fetchone()
@@ -102,8 +100,9 @@ class DjangoProjectTest(DjangoProjectMixin, CommandTest):
         self.manage(PROJECT, "migrate")
         order = "from django_shop.models import place_order; place_order('ada@example.com')"
         self.manage(PROJECT, "shell", "-c", order)
+        (job,) = status(db=self.url).jobs
         worker = self.start("worker", program=PROJECT)
-        result("confirm/1", wait=TIMEOUT_SECONDS, db=self.url)
+        result(job.name, wait=TIMEOUT_SECONDS, db=self.url)
         worker.terminate()
         self.assertIn("To: ada@example.com", worker.communicate(timeout=TIMEOUT_SECONDS)[0])
         self.assertEqual(worker.returncode, 0)

@@ -6,7 +6,8 @@ import textwrap
 
 import psycopg
 
-from leasekit import add, status
+from leasekit import status
+from leasekit.tasks import Tasks
 from tests.integration.support.django_project import DjangoProjectMixin
 from tests.project.documentation import ExampleTest, requires_leasekit_sql
 from tests.support.commands import ROOT
@@ -18,13 +19,12 @@ STEPS = re.findall(r"(?s)(.*?)```(\w+)\n(.*?)```", MAIN_PART)
 PYTEST_TESTS = """
 import pytest
 from django.core import mail
-from leasekit import work
-from shop.jobs import confirm
+from shop.jobs import tasks
 
 @pytest.mark.parametrize("run", range(2))
 def test_order(client, queue, run):
     client.post("/orders", {"email": "ada@example.com"})
-    assert (work(confirm, db=queue, attempts=1), len(mail.outbox)) == ([], 1)
+    assert (tasks.work(), len(mail.outbox)) == ([], 1)
 
 @pytest.mark.django_db(databases=[])
 def test_real_database(queue):
@@ -32,20 +32,21 @@ def test_real_database(queue):
 """
 EXISTING_TEST = """
 from django.core import mail
-from django.db import connection
 from django.test import TestCase
-from leasekit import sql
-from shop.jobs import confirm
+from shop.jobs import confirm, tasks
 from shop.models import Order
 from shop.testing import running_jobs
 
+@tasks.task
+def confirm_later(held, order_id):
+    confirm.add(order_id=order_id)
+
 class OrderTest(TestCase):
     def test_email(self):
-        with running_jobs(confirm):
+        with running_jobs():
             self.client.post("/orders", {"email": "ada@example.com"})
-            order = Order.objects.get()
-            sql.add(connection, f"confirm/{order.pk}", payload=order.pk)  # adds no second job
-        self.assertEqual(len(mail.outbox), 1)
+            confirm_later.add(Order.objects.create(email="bob@example.com").pk)
+        self.assertEqual([each.to[0][:3] for each in mail.outbox], ["ada", "bob"])
 """
 PYTEST = "-m", "pytest", "--ds", "mysite.settings", "--no-migrations"
 OTHER_DATABASES = """
@@ -68,7 +69,8 @@ class GuideTestCase(ExampleTest):
 
     def follow_guide(self, save):
         """Run the guide's commands, call `save` for each file, and check their output."""
-        add("confirm/1", payload=1, db=self.db)  # in LEASES_DB, which the project must not use
+        bait = Tasks(self.db).task(name="confirm")(lambda held, order_id: None)
+        bait.add(1)  # in LEASES_DB, which the project must not use
         (port,) = free_ports(1)
         output = ""
         for prose, language, block in STEPS:
@@ -89,7 +91,7 @@ class GuideTestCase(ExampleTest):
         (self.folder / "test_existing.py").write_text(EXISTING_TEST, "utf-8")
         self.assertIn("3 passed", self.python(*PYTEST, "-k", "test_order or test_email"))
         self.assertIn("1 error", self.python(*PYTEST, "-k", "test_real_database"))
-        self.assertEqual(status("confirm/1", db=db).jobs[0].state, "done")
+        self.assertEqual([job.state for job in status(done=True, db=db).jobs][:1], ["done"])
 
     def python(self, *arguments):
         _, stdout, stderr = self.leases(*arguments, program=(sys.executable,))
@@ -109,7 +111,7 @@ class PostgresTest(DjangoProjectMixin, GuideTestCase):
     def test_project(self):
         self.follow_guide(self.save)
         project = (sys.executable, "manage.py")
-        self.check_email_outcomes(project, "shop", "shop.jobs")
+        self.check_email_outcomes(project, "shop.jobs")
         self.check_url(project, "shop")
         self.check_test_recipes(self.url)
 

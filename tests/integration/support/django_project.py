@@ -15,11 +15,12 @@ from tests.integration.support.postgres import server
 SEND_EMAILS = """
 from django.conf import settings
 from django.test import override_settings
-from leasekit import add, work
-from {package}.database import queue_url
-from {handler_module} import Order, confirm
+from {module} import Order, confirm, tasks
 
-add(*{names}, payload=Order.objects.create(email="ada@example.com").pk, db=queue_url())
+task = tasks.task(name="once", attempts=1)(confirm.__wrapped__)
+order = Order.objects.create(email="ada@example.com")
+for name in {names}:
+    task.using(name=name).add(order.pk)
 backend = "django.core.mail.backends.smtp.EmailBackend"
 if hasattr(settings, "MAILERS"):  # a new project has it from Django 6.1
     options = dict(host="{mail.host}", port={mail.port})
@@ -27,7 +28,7 @@ if hasattr(settings, "MAILERS"):  # a new project has it from Django 6.1
 else:
     smtp = dict(EMAIL_BACKEND=backend, EMAIL_HOST="{mail.host}", EMAIL_PORT={mail.port})
 with override_settings(**smtp):
-    work(confirm, db=queue_url(), attempts=1)
+    tasks.work()
 """
 PRINT_URL = """
 from django.db import connection
@@ -58,13 +59,11 @@ class DjangoProjectMixin(unittest.TestCase):
         self.assertEqual(exit_status, 0, stderr)
         return stdout + stderr
 
-    def check_email_outcomes(self, project, package, handler_module):
+    def check_email_outcomes(self, project, module):
         """Assert that a job is unknown only if its email may have gone out."""
         mail = MailServer(self)
         mail.start(*(replies for replies, _ in OUTCOMES.values()))
-        source = SEND_EMAILS.format(
-            package=package, handler_module=handler_module, names=[*OUTCOMES], mail=mail
-        )
+        source = SEND_EMAILS.format(module=module, names=[*OUTCOMES], mail=mail)
         self.manage(project, "shell", "-c", source)
         states = {job.name: job.state for job in status(*OUTCOMES, db=self.url).jobs}
         self.assertEqual(states, {name: state for name, (_, state) in OUTCOMES.items()})

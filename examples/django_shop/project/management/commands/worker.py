@@ -2,10 +2,7 @@
 
 from django.core.management.base import BaseCommand
 
-from leasekit import work
-
-from ....models import confirm
-from ...database import queue_url
+from ....models import tasks
 
 
 class Command(BaseCommand):
@@ -13,4 +10,4 @@ class Command(BaseCommand):
 
     def handle(self, *args: object, **options: object) -> None:
         """Run the worker."""
-        work(confirm, db=queue_url(), forever=True, grace=60, limit=120)
+        tasks.work(forever=True, grace=60)
