@@ -145,7 +145,9 @@ class RaceTest(PostgresTaskTestCase):
         def pause_in_a_transaction(held):
             with first.transaction():
                 sql.fence(first, held)
-                self.assertEqual(sql.prune(other, before=0), 0)
+            self.assertEqual(sql.prune(other, before=0), 0)  # the lock is not idle
+            with first.transaction():
+                sql.fence(first, held)
                 self.expire_leases()
                 rival.using(name="rival").add()
                 future = thread.submit(rivals.work)

@@ -36,11 +36,11 @@ class TaskTestCase(QueueTestCase):
 
         return (tasks or self.tasks).task(name=name, **options)(function)
 
-    def claim(self, *task_names, slots=1, store=None):
+    def claim(self, *task_names, slots=1, store=None, grace_ms=0):
         """Claim jobs as a worker would that then dies or stalls, and return their names."""
         transition = partial(transitions.claim, worker="other:1", max_attempts=5, ttl_ms=600_000)
         selection = Selection(dict.fromkeys(task_names, JobRules(5)))
-        request = ClaimRequest(transition, slots, selection=selection)
+        request = ClaimRequest(transition, slots, grace_ms=grace_ms, selection=selection)
         step = (store or JobStore(self.session())).complete_and_claim([], request)
         return [claim.job.name for claim in step.claims]
 

@@ -88,6 +88,7 @@ class LockTest(TaskTestCase):
         first, _ = task.add(1), task.add(2)
         self.assertEqual(self.claim("holder", "unserved", "task", slots=9), [holder])
         cancel(first)
+        self.assertEqual(self.holders(), [("lock", holder)])
         cancel(holder)
         self.assertEqual(self.holders(), [])
         self.tasks.work()
@@ -101,6 +102,14 @@ class LockTest(TaskTestCase):
         self.tasks.work()
         self.assertEqual(self.calls, ["task"])
         self.assertGreater(self.clock.offset_ns, 599.5 * 10**9)
+
+    def test_lock_is_not_taken_just_after_an_outage(self):
+        self.define("holder", lock="lock").add()
+        self.claim("holder")
+        self.clock.sleep(601)
+        self.define("rival", lock="lock").add()
+        self.assertEqual(self.claim("rival", grace_ms=60_000), [])
+        self.assertEqual(len(self.claim("rival")), 1)
 
     def test_dead_holder_and_its_rival_can_be_found_together(self):
         for attempts in 1, 2:

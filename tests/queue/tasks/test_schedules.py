@@ -44,8 +44,12 @@ class ScheduleTest(TaskTestCase):
 
     def test_last_time_never_decreases(self):
         self.define("task", every=HOUR)
-        for hours in 0, 3, -2, 1, 1, 1:
+        for hours in 0, 3, -2:
             self.work_after(hours)
+        ((last_time,),) = self.rows("SELECT last_time FROM leases_schedule")
+        self.assertEqual(last_time / 1000, self.midnight + 3 * HOUR)
+        for _ in range(3):
+            self.work_after(1)
         self.assertEqual(self.hours(), [3, 4])
 
     def test_worker_with_forever_adds_each_run_when_it_is_due(self):
