@@ -57,6 +57,15 @@ SELECT name FROM {{tables}} WHERE name IN (
 GET_VERSION_RANGE: Final = "SELECT min(version), max(version) FROM leases_schema"
 _LIST_COLUMNS: Final = "SELECT name FROM {queue_columns}"
 
+# The grants alone would show these tables to a role from which a policy hides the jobs.
+_COPY_ROW_SECURITY: Final = f"""
+DO $$ BEGIN
+    IF (SELECT relrowsecurity FROM pg_class WHERE oid = '{QUEUE_TABLE}'::regclass) THEN
+        ALTER TABLE {LOCK_TABLE} ENABLE ROW LEVEL SECURITY;
+        ALTER TABLE {SCHEDULE_TABLE} ENABLE ROW LEVEL SECURITY;
+    END IF;
+END $$
+"""
 _LOCK_ON_POSTGRES: Final = (
     "SET LOCAL row_security = off",  # so that a policy causes an error, instead of hiding rows
     "ALTER TABLE leases_queue ALTER due SET NOT NULL",  # only locks it, and requires its owner
@@ -283,6 +292,7 @@ def _create_other_tables(
             statements.append(copy_grants(QUEUE_TABLE, [EFFECT_TABLE]))
         if LOCK_TABLE in missing:
             statements.append(copy_grants(QUEUE_TABLE, [LOCK_TABLE, SCHEDULE_TABLE]))
+            statements.append(_COPY_ROW_SECURITY)
     transaction.change_schema([*statements, *schema.SET_VERSION])
     transaction.execute(schema.CREATE_INSTALLATION_ID, {"id": schema.random_id()})
 

@@ -9,7 +9,7 @@ from leasekit.backends.base import Backend, Parameters, Row, clock, with_list
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
-from leasekit.records.generated_names import GENERATION, has_generated_form
+from leasekit.records.generated_names import GENERATION, MARK, has_generated_form
 from leasekit.records.jobs.operations import NameState, read_installation, read_name_states
 from leasekit.records.tasks.sql import LIST_LOCKS
 from leasekit.sql import statements
@@ -51,8 +51,9 @@ async def _prune_fences(adapter: Adapter, backend: Backend) -> int:
     """Delete the fence rows of removed jobs and of idle locks. A later `fence` adds them again."""
     count = 0
     last_name = ""
+    patterns = {"job": f"%{MARK}%", "lock": f"{statements.LOCK_PREFIX}%"}
     while page := await adapter.join_or_commit(
-        partial(adapter.execute, statements.LIST_FENCES, {"after": last_name})
+        partial(adapter.execute, statements.LIST_FENCES, {"after": last_name, **patterns})
     ):
         names = [name for (name,) in page]
         if unused := await _run_blocking(adapter, partial(_find_unused, backend, names)):

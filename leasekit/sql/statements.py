@@ -183,7 +183,8 @@ EXCLUDE_PRUNING: Final = "SELECT 1 FROM pg_advisory_xact_lock(7809632219779427)"
 SELECT_FENCES: Final = "SELECT name FROM leases_fence WHERE name IN"
 LOCK_IN_ORDER: Final = 'ORDER BY name COLLATE "C" FOR UPDATE'  # follows that list
 LIST_FENCES: Final = f"""
-SELECT name FROM leases_fence WHERE name > {{after}} ORDER BY name LIMIT {PRUNE_PAGE_SIZE}
+SELECT name FROM leases_fence WHERE name > {{after}} AND (name LIKE {{job}} OR name LIKE {{lock}})
+ORDER BY name LIMIT {PRUNE_PAGE_SIZE}
 """
 DELETE_FENCES: Final = "DELETE FROM leases_fence WHERE name IN ({}) RETURNING 1"  # takes a query
 DELETE_OPERATIONS: Final = "DELETE FROM leases_operation WHERE id IN"

@@ -20,6 +20,7 @@ class TaskSignature:
     def __init__(self, task: str, function: Callable[..., object], lock: str | None) -> None:
         self._task = task
         self._lock = lock
+        self.has_lock = lock is not None
         parameters = list(inspect.signature(function).parameters.values())
         if not parameters or (first := parameters.pop(0)).kind > Parameter.POSITIONAL_OR_KEYWORD:
             raise TypeError(f"the first parameter of task {task!r} must take the job's Held")

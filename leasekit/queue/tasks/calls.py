@@ -4,18 +4,22 @@ A hook's job stores the failed job's name, state, reason and epoch. It reads the
 job, because both together could exceed the limits of a payload.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial, wraps
 from inspect import iscoroutinefunction
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from leasekit.backends.base import Session
+from leasekit.errors import Retry
 from leasekit.holds.held import Held, gate_of
+from leasekit.queue.tasks.arguments import TaskSignature
 from leasekit.queue.tasks.task import Definition, Task
 from leasekit.records import generated_names
 from leasekit.records.jobs import values
+from leasekit.records.jobs.claims import Claim
 from leasekit.records.jobs.new_jobs import JobOptions, NewJob
 from leasekit.records.jobs.transitions import JobRecord, Origin
+from leasekit.records.tasks.locks import change_lock
 from leasekit.records.tasks.sql import GET_FAILED_JOB
 from leasekit.util.synchronous import run_synchronously
 
@@ -26,21 +30,25 @@ def new_hook_job(hook: Definition, failed: JobRecord) -> NewJob:
     """Return the job that calls a hook for one that has become given up or unknown."""
     name, state, reason = failed.name, failed.state, failed.reason.text or ""
     payload = {"name": name, "state": state, "reason": reason, "epoch": failed.epoch}
-    lock = hook.signature.find_lock(hook.signature.bind((name, state, reason, {}), {}))
-    task = hook.name, lock, Origin.HOOK.value
+    task = hook.name, _find_hook_lock(hook.signature, payload), Origin.HOOK.value
     options = JobOptions(hook.queue, hook.priority, 0, values.encode("the hook", payload), *task)
     return NewJob(generated_names.new_name(hook.name), options)
 
 
-def new_handler(function: Callable[..., Any]) -> Callable[[Held], Any]:
+def new_handler(task: Definition) -> Callable[[Held], Any]:
     """Return a handler that passes its job's arguments to a task's function."""
+    function, signature = task.function, task.signature
 
     def call(held: Held) -> object:
+        if signature.has_lock:
+            run_synchronously(_require_lock(signature, held, is_async=False))
         if _is_hook_job(held):
             return run_synchronously(_call_hook(function, held, is_async=False))
         return function(held, **held.payload or {})
 
     async def call_async(held: Held) -> object:
+        if signature.has_lock:
+            await _require_lock(signature, held, is_async=True)
         if _is_hook_job(held):
             return await _call_hook(function, held, is_async=True)
         return await function(held, **held.payload or {})
@@ -50,7 +58,24 @@ def new_handler(function: Callable[..., Any]) -> Callable[[Held], Any]:
 
 def to_handler(handler: Callable[..., Any]) -> Callable[[Held], Any]:
     """Return a handler as it is, or the one for a task, whose arguments are then the payload."""
-    return new_handler(handler._definition.function) if isinstance(handler, Task) else handler
+    return new_handler(handler._definition) if isinstance(handler, Task) else handler
+
+
+async def _require_lock(signature: TaskSignature, held: Held, *, is_async: bool) -> None:
+    """Requeue a job that was added when its task had no lock, or another."""
+    gate, job, payload = gate_of(held), cast(Claim, held._claim).job, held.payload or {}
+    lock = (
+        _find_hook_lock(signature, payload) if _is_hook_job(held) else signature.find_lock(payload)
+    )
+    if job.task.name is None:  # `leasekit.testing` runs a task as a plain job
+        gate.lock_name = lock
+    elif lock and lock != job.task.lock:
+        await gate.call_database(partial(change_lock, job, lock), is_async=is_async)
+        raise Retry(after=0, reason="its task's lock has changed")
+
+
+def _find_hook_lock(signature: TaskSignature, payload: Mapping[str, object]) -> str | None:
+    return signature.find_lock(signature.bind((payload["name"], payload["state"], "", {}), {}))
 
 
 def _is_hook_job(held: Held) -> bool:

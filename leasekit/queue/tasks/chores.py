@@ -23,7 +23,9 @@ class Chores:
         self._forever = forever
         self._schedules = {
             task.name: Schedule(
-                task.timetable, partial(task.new_job, arguments={}, origin=Origin.GENERATED)
+                task.timetable,
+                task.queue,
+                partial(task.new_job, arguments={}, origin=Origin.GENERATED),
             )
             for task in tasks
             if task.timetable

@@ -8,7 +8,7 @@ from typing import Any, Concatenate, NamedTuple, Self
 
 from leasekit.backends.handle import Database
 from leasekit.backends.urls import locate_pooled
-from leasekit.holds.held import Held
+from leasekit.holds.held import Held, gate_of
 from leasekit.queue import api
 from leasekit.queue.tasks.arguments import TaskSignature
 from leasekit.queue.tasks.database import CurrentDatabase
@@ -55,7 +55,8 @@ class Task[**Arguments, Result]:
     """A function that `Tasks.task` has decorated.
 
     Calling it runs the function at once, and requires a `Held` as the first argument. That lets
-    one task use another as a part of its own job.
+    one task use another as a part of its own job. If the task has a lock, the call raises
+    `RuntimeError` unless that job has the same one.
     """
 
     _definition: Definition
@@ -72,6 +73,14 @@ class Task[**Arguments, Result]:
         """Run the function now."""
         if not isinstance(held, Held):
             raise TypeError(f"calling {self!r} requires a Held; to add a job, call its method add")
+        signature = self._definition.signature
+        if signature.has_lock:
+            lock = signature.find_lock(signature.bind(args, kwargs))
+            if lock != gate_of(held).lock_name:
+                raise RuntimeError(
+                    f"calling {self!r} requires the lock {lock!r}; give the calling task the same "
+                    "lock, or add a job"
+                )
         function: Callable[Concatenate[Held, Arguments], Result] = self._definition.function
         return function(held, *args, **kwargs)
 

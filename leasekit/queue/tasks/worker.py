@@ -64,7 +64,7 @@ class TaskWorker(Worker):
         chores = Chores(tasks.values(), forever=settings.forever)
         self.chores = dict.fromkeys((chores.add_runs, chores.remove_old_jobs), 0.0)
         self._handlers: dict[str | None, Any] = {
-            name: new_handler(task.function) for name, task in tasks.items()
+            name: new_handler(task) for name, task in tasks.items()
         }
         self._coroutines = {
             name for name, task in tasks.items() if iscoroutinefunction(task.function)

@@ -48,7 +48,7 @@ class Origin(StrEnum):
 
 
 class TaskColumns(NamedTuple):
-    """What a job of a task stores besides its payload. It never changes."""
+    """What a job of a task stores besides its payload. No transition changes it."""
 
     name: str | None = None
     lock: str | None = None

@@ -12,8 +12,8 @@ because the holder can die.
 from collections.abc import Container, Iterable
 from typing import NamedTuple
 
-from leasekit.backends.base import Transaction, Values, with_list
-from leasekit.records.jobs.rows import Changes, parse_lease_and_sink
+from leasekit.backends.base import Session, Transaction, Values, with_list
+from leasekit.records.jobs.rows import Changes, parse_lease_and_sink, transact
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.leases import rules
 from leasekit.records.tasks import sql
@@ -96,3 +96,14 @@ class Locks:
             self._transaction.update_rows(sql.SET_ASIDE, [(name,) for name in self.waiting])
         if self._swaps:
             self._transaction.update_rows(sql.SWAP_HOLDER, sorted(self._swaps))
+
+
+def change_lock(job: JobRecord, lock: str, session: Session) -> None:
+    """Give a claimed job another lock for its next attempt. The caller must end this one."""
+
+    def apply(transaction: Transaction) -> None:
+        parameters = {"lock": lock, "old_lock": job.task.lock}
+        for statement in sql.CHANGE_LOCK:
+            transaction.execute(statement, {**parameters, "name": job.name, "epoch": job.epoch})
+
+    transact(session, [], apply)

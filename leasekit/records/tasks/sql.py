@@ -34,6 +34,10 @@ INSERT INTO leases_lock (name, job, epoch) SELECT name, job, epoch FROM new {_OR
 """,
 )
 RELEASE_LOCK: Final = "{frequent} DELETE FROM leases_lock WHERE name = {lock} AND job = {name}"
+CHANGE_LOCK: Final = (  # of a job, unless a later attempt has begun
+    "UPDATE leases_queue SET lock_name = {lock} WHERE name = {name} AND epoch = {epoch}",
+    "DELETE FROM leases_lock WHERE name = {old_lock} AND job = {name} AND epoch = {epoch}",
+)
 
 _SET_WAITING: Final = f"UPDATE leases_queue SET lane = '{WAITING_LANE}' || lock_name"
 SET_ASIDE: Final = RowUpdate(
@@ -75,9 +79,10 @@ HAS_JOB_BEHIND_FREE_LOCK: Final = f"""max((
 LIST_SCHEDULES: Final = "SELECT task, last_time, job, versions FROM leases_schedule"
 GET_SCHEDULE: Final = f"{LIST_SCHEDULES} WHERE task = {{task}}"
 GET_PREVIOUS_RUN: Final = """
-SELECT state, due FROM leases_queue
+SELECT state, due, queue FROM leases_queue
 WHERE name = (SELECT job FROM leases_schedule WHERE task = {task})
 """
+MOVE_RUN: Final = "UPDATE leases_queue SET queue = {queue} WHERE name = {name} AND state = 'open'"
 SWAP_SCHEDULE: Final = RowUpdate("""
 INSERT INTO leases_schedule (task, last_time, job, versions) VALUES (?, ?, ?, ?)
 ON CONFLICT (task) DO UPDATE

@@ -217,9 +217,21 @@ class FourthVersionPrivilegeTest(PrivilegeTest):
         tables = f"ALL TABLES IN SCHEMA {self.schema}"
         self.execute(f"GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO {self.role}")
 
+    def test_tables_of_tasks_get_the_row_security_of_the_queue(self) -> None:
+        self.execute("ALTER TABLE leases_queue ENABLE ROW LEVEL SECURITY")
+        self.migrate()
+        secured = """
+            SELECT relname FROM pg_class
+            WHERE relrowsecurity AND relnamespace = current_schema()::regnamespace ORDER BY 1
+        """
+        self.assertEqual(
+            self.query(secured), [("leases_lock",), ("leases_queue",), ("leases_schedule",)]
+        )
+
     def test_rows_that_a_policy_hides_from_the_owner_are_converted(self) -> None:
         for table in self.tables():
             self.execute(f"ALTER TABLE {table} OWNER TO {self.role}")
+        self.execute(f"GRANT CREATE ON SCHEMA {self.schema} TO {self.role}")
         self.addCleanup(self.execute, f"REASSIGN OWNED BY {self.role} TO CURRENT_USER")
         self.execute("ALTER TABLE leases_queue ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
         self.assert_succeeds("migrate")

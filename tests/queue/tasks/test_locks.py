@@ -7,7 +7,10 @@ from unittest import mock
 
 from leasekit import LeaseLost, Retry, cancel, history, hold, sql, status
 from leasekit.records.jobs import store
+from leasekit.records.jobs.store import JobStore
+from leasekit.records.tasks.locks import change_lock
 from leasekit.tasks import Tasks
+from leasekit.testing import run_job
 from tests.queue.tasks.support import TaskTestCase, fail
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -124,6 +127,45 @@ class LockTest(TaskTestCase):
                     states = [status(name).jobs[0].state for name in (dead, rival)]
                     self.assertEqual(states, ["done" if attempts == 2 else "given up", "done"])
                     self.assertEqual(self.holders(), [])
+
+    def test_job_that_was_added_with_another_lock_waits_for_the_current_one(self):
+        async def coroutine(held, key):
+            self.calls.append(("coroutine", key))
+
+        self.define("holder", Tasks(), lock="user/1").add()
+        self.define("task", Tasks()).add(1)
+        self.define("coroutine", Tasks(), lock="old").add(1)
+        self.define("task", Tasks(), lock="old").add(2)
+        self.define("task", lock="user/{key}", attempts=1)
+        self.tasks.task(lock="user/{key}", attempts=1)(coroutine)
+        self.define("release", action=lambda held: cancel(holder), priority=-1).add()
+        (holder,) = self.claim("holder")
+        self.tasks.work()
+        self.assertEqual(self.calls, [("task", 2), "release", ("task", 1), ("coroutine", 1)])
+        self.assertEqual((self.states()[1:], self.holders()), (["done"] * 4, []))
+
+    def test_stale_attempt_does_not_change_a_lock(self):
+        name = self.define("task", lock="old").add()
+        self.claim("task")
+        stale = JobStore(self.session()).find(name)
+        self.expire_leases()
+        self.claim("task")
+        change_lock(stale, "new", self.session())
+        self.assertEqual((self.jobs("lock_name"), self.holders()), ([("old",)], [("old", name)]))
+
+    def test_direct_call_requires_the_same_lock(self):
+        def outer(held, key):
+            return inner(held, 1)
+
+        inner = self.define("inner", lock="user/{key}")
+        task = self.tasks.task(lock="user/{key}", attempts=1)(outer)
+        task.add(1)
+        refused = task.add(2)
+        self.assertEqual(self.tasks.work(), [refused])
+        run_job(task, payload={"key": 1})
+        with hold("name") as held:
+            self.assertRaisesRegex(RuntimeError, "requires the lock 'user/1'", inner, held, 1)
+        self.assertEqual(self.calls, [("inner", 1)] * 2)
 
     def test_locks_do_not_share_names_with_holds_or_jobs(self):
         self.define("task", lock="name").using(name="job").add()

@@ -82,6 +82,17 @@ class ScheduleTest(TaskTestCase):
             self.work_after(hours, queues=["default"])
         self.assertEqual(self.hours(), [1, 3])
 
+    def test_run_that_waits_in_the_tasks_earlier_queue_does_not_stop_the_schedule(self):
+        moved = Tasks()
+        self.define("task", every=HOUR, queue="old")
+        self.define("other")
+        self.define("task", moved, every=HOUR, queue="new")
+        for hours in 0, 1:
+            self.work_after(hours, queues=["default"])
+        for hours in 1, 1:
+            self.work_after(hours, moved)
+        self.assertEqual((self.hours(), self.calls), ([1, 3], ["task"] * 2))
+
     def test_time_is_skipped_if_it_passed_during_the_previous_run(self):
         def overrun(held):
             self.clock.sleep(1.2 * HOUR)
