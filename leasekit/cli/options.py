@@ -5,7 +5,7 @@ import re
 from argparse import ArgumentTypeError
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from leasekit.backends.urls import DB_VARIABLE, check_command_line
 from leasekit.cli.display.messages import print_message
@@ -122,13 +122,22 @@ def create_parser(
 
 def add_prefix_option(parser: argparse.ArgumentParser, help_text: str) -> None:
     """Add --prefix, which selects jobs by the start of their names."""
-    parser.add_argument("--prefix", type=_prefix_argument, metavar="TEXT", help=help_text)
+    parser.add_argument("--prefix", action=_StorePrefix, metavar="TEXT", help=help_text)
 
 
-def _prefix_argument(value: str) -> str:
-    with usage_errors():
-        check_name("--prefix", value)  # an unset variable must not select every job
-    return value
+class _StorePrefix(argparse.Action):
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        value: Any,
+        option_string: str | None = None,
+    ) -> None:
+        if namespace.prefix:
+            parser.error("--prefix can be given only once")
+        with usage_errors():
+            check_name("--prefix", value)  # an unset variable must not select every job
+        namespace.prefix = value
 
 
 def add_remainder(parser: argparse.ArgumentParser) -> None:

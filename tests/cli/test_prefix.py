@@ -82,9 +82,13 @@ class PrefixTest(CommandTest):
         self.select("forget")
         self.assert_states("waiting")
 
-    def test_empty_prefix_and_a_prefix_beside_a_name_are_refused(self):
+    def test_prefix_is_refused_if_it_is_empty_repeated_or_beside_a_name(self):
         for subcommand in "status", "log", "cancel", "retry", "forget":
-            for arguments in ["--prefix", ""], ["--prefix", PREFIX, f"{PREFIX}failed"]:
+            for arguments in (
+                ["--prefix", ""],
+                ["--prefix", PREFIX] * 2,
+                ["--prefix", PREFIX, f"{PREFIX}failed"],
+            ):
                 with self.subTest(subcommand=subcommand, arguments=arguments):
                     self.assertEqual(self.run_in_process(subcommand, *arguments)[0], 2)
         self.assert_states("done", "waiting", "given up")

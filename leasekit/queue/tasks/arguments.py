@@ -4,6 +4,7 @@ import hashlib
 import inspect
 import re
 import string
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from inspect import Parameter
 from typing import Any, Final
@@ -12,6 +13,13 @@ from leases import check_name, check_text
 
 MAX_LOCK_LENGTH: Final = 200  # characters; an index entry has the lock's name and the queue's
 HOOK_PARAMETERS: Final = "name", "state", "reason", "arguments"
+JSON_ANNOTATION: Final = r"(bool|dict|float|int|list|str|tuple)\b"
+
+
+def _may_take_held(parameter: Parameter) -> bool:
+    """If it were meant for an argument, the others would shift by one place."""
+    is_positional = parameter.kind <= Parameter.POSITIONAL_OR_KEYWORD
+    return is_positional and not re.match(JSON_ANNOTATION, str(parameter.annotation))
 
 
 class TaskSignature:
@@ -21,8 +29,10 @@ class TaskSignature:
         self._task = task
         self._lock = lock
         self.has_lock = lock is not None
-        parameters = list(inspect.signature(function).parameters.values())
-        if not parameters or (first := parameters.pop(0)).kind > Parameter.POSITIONAL_OR_KEYWORD:
+        # An annotation can use a name that only a type checker imports.
+        signature = inspect.signature(function, annotation_format=Format.STRING)
+        parameters = list(signature.parameters.values())
+        if not parameters or not _may_take_held(first := parameters.pop(0)):
             raise TypeError(f"the first parameter of task {task!r} must take the job's Held")
         self._held_name = first.name if first.kind is Parameter.POSITIONAL_OR_KEYWORD else None
         self._signature = inspect.Signature(parameters)
@@ -53,7 +63,8 @@ class TaskSignature:
         try:
             arguments = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:
-            raise TypeError(f"task {self._task!r}: {error}") from None
+            hint = " (its first parameter takes the job's Held)" if args or kwargs else ""
+            raise TypeError(f"task {self._task!r}: {error}{hint}") from None
         arguments.update(arguments.pop(self._variable_name, ()))
         if self._held_name in arguments:
             raise TypeError(f"task {self._task!r}: the worker passes {self._held_name!r}")

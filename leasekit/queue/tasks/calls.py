@@ -10,10 +10,11 @@ from inspect import iscoroutinefunction
 from typing import Any, Final, cast
 
 from leasekit.backends.base import Session
-from leasekit.errors import Retry
+from leasekit.errors import GiveUp, Retry
 from leasekit.holds.held import Held, gate_of
 from leasekit.queue.tasks.arguments import TaskSignature
 from leasekit.queue.tasks.task import Definition, Task
+from leasekit.queue.worker.handlers import NeverRan, check_has_run
 from leasekit.records import generated_names
 from leasekit.records.jobs import values
 from leasekit.records.jobs.claims import Claim
@@ -43,15 +44,19 @@ def new_handler(task: Definition) -> Callable[[Held], Any]:
         if signature.has_lock:
             run_synchronously(_require_lock(signature, held, is_async=False))
         if _is_hook_job(held):
-            return run_synchronously(_call_hook(function, held, is_async=False))
-        return function(held, **held.payload or {})
+            result = run_synchronously(_call_hook(function, held, is_async=False))
+        else:
+            result = function(held, **held.payload or {})
+        return _check_result(task, result)
 
     async def call_async(held: Held) -> object:
         if signature.has_lock:
             await _require_lock(signature, held, is_async=True)
         if _is_hook_job(held):
-            return await _call_hook(function, held, is_async=True)
-        return await function(held, **held.payload or {})
+            result = await _call_hook(function, held, is_async=True)
+        else:
+            result = await function(held, **held.payload or {})
+        return _check_result(task, result)
 
     return wraps(function)(call_async if iscoroutinefunction(function) else call)
 
@@ -59,6 +64,17 @@ def new_handler(task: Definition) -> Callable[[Held], Any]:
 def to_handler(handler: Callable[..., Any]) -> Callable[[Held], Any]:
     """Return a handler as it is, or the one for a task, whose arguments are then the payload."""
     return new_handler(handler._definition) if isinstance(handler, Task) else handler
+
+
+def _check_result(task: Definition, result: object) -> object:
+    """Give the job up if its function never ran. The worker must go on to serve the other tasks."""
+    try:
+        return check_has_run(result)
+    except NeverRan:
+        raise GiveUp(
+            f"task {task.name!r} returned a coroutine or a generator that never ran; a decorator "
+            "of a coroutine function must await it in an `async def` wrapper"
+        ) from None
 
 
 async def _require_lock(signature: TaskSignature, held: Held, *, is_async: bool) -> None:

@@ -100,7 +100,8 @@ class Tasks:
             timezone: The IANA name or the `ZoneInfo` of the zone for `cron`. The default is UTC.
             every: Adds such a job at each multiple of this many seconds since the Unix epoch.
             on_give_up: A task, or its name, that runs when a job of this one is given up or
-                becomes unknown. It takes `(held, name, state, reason, arguments)`.
+                becomes unknown. It takes `(held, name, state, reason, arguments)`, and its lock can
+                use only `name` and `state`.
             keep: Seconds after which a worker removes a job that is done, with its result, unless
                 `Task.using` has named it. It can be `math.inf`. The default is that of `Tasks`.
 

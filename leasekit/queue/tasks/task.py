@@ -56,7 +56,8 @@ class Task[**Arguments, Result]:
 
     Calling it runs the function at once, and requires a `Held` as the first argument. That lets
     one task use another as a part of its own job. If the task has a lock, the call raises
-    `RuntimeError` unless that job has the same one.
+    `RuntimeError` unless that job has the same one. The attribute `__wrapped__` is the function
+    itself.
     """
 
     _definition: Definition
@@ -142,7 +143,8 @@ class Task[**Arguments, Result]:
                 no effect, even if it is done, and `keep` does not remove it.
             delay: Seconds until the job becomes due.
             connection: Adds the job in the current transaction of this connection or session, as
-                `leasekit.sql.add` does. `add_async` requires an asynchronous one.
+                `leasekit.sql.add` does. The job goes to that connection's database, whatever the
+                `db` of `Tasks` is. `add_async` requires an asynchronous connection.
             schema: The PostgreSQL schema of the queue, if that connection's search path omits it.
 
         Returns:

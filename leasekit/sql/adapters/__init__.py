@@ -20,9 +20,14 @@ def adapt(connection: object, *, is_async: bool) -> Adapter:
     if adapter is None:
         raise TypeError(f"connection must be {SUPPORTED}, not {kind}")
     if adapter.is_async and not is_async:
-        raise TypeError(f"{kind} is asynchronous; use the functions of leasekit.sql.coroutines")
+        raise TypeError(
+            f"{kind} is asynchronous; use the functions of leasekit.sql.coroutines, or a task's "
+            "add_async"
+        )
     if is_async and not adapter.is_async:
-        raise TypeError(f"{kind} is synchronous; use the functions of leasekit.sql")
+        raise TypeError(
+            f"{kind} is synchronous; use the functions of leasekit.sql, or a task's add"
+        )
     return adapter
 
 

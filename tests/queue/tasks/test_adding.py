@@ -33,6 +33,13 @@ class DefinitionTest(TaskTestCase):
         self.assertEqual(self.jobs("task"), [("greet",), ("old/name",)])
         self.assertRaisesRegex(ValueError, "already a task named 'greet'", self.tasks.task, greet)
 
+    def test_annotations_are_not_evaluated(self):
+        @self.tasks.task
+        def task(held: Unimported, key: Unimported) -> Unimported:  # noqa: F821
+            return key
+
+        self.assertEqual(run_job(task, payload={"key": 1}), 1)
+
     def test_invalid_options_fail_at_the_decorator(self):
         for options in (
             {"name": ""},
@@ -62,6 +69,10 @@ class DefinitionTest(TaskTestCase):
         def generator(held):
             yield
 
+        def without_held(user_id: int, force: bool = False):
+            pass
+
+        self.assertRaisesRegex(TypeError, "Held", self.tasks.task, without_held)
         for function in "mail", generator, lambda: 0, lambda *all: 0, lambda held, *args: 0:
             with self.subTest(function):
                 self.assertRaises(TypeError, self.tasks.task, function)

@@ -114,6 +114,15 @@ class CoroutineTest(TaskTestCase):
         self.assertEqual(list(map(result, names)), [True, 7])
         self.assertCountEqual(self.calls, names)
 
+    def test_task_whose_coroutine_never_ran_does_not_stop_the_worker(self):
+        async def coroutine():
+            self.calls.append("coroutine")
+
+        name = self.define("wrapped", action=lambda held: coroutine()).add()
+        self.define("healthy").add()
+        self.assertEqual((self.tasks.work(), self.calls), ([name], ["wrapped", "healthy"]))
+        self.assertIn("`async def` wrapper", self.jobs("reason")[0][0])
+
     def test_worker_runs_on_the_callers_loop(self):
         async def main():
             self.assertRaisesRegex(RuntimeError, "work_async", self.tasks.work)
