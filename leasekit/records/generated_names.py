@@ -3,7 +3,7 @@
     welcome/@20270108T122618.123456Z-9f3c2b1a8d7e     when it was added, and random digits
     clean_up/@20270108T030000Z                        its scheduled time
 
-A forgotten name usually keeps its epoch and its generation for ever. The library never generates a
+A forgotten name usually keeps its epoch and its generation forever. The library never generates a
 name twice, so such a job keeps nothing. A program can still use the name again, and two rules tell
 that work from the removed job without any stored row:
 
