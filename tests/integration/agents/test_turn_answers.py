@@ -2,10 +2,12 @@
 
 import gc
 import sqlite3
+import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
+from unittest import mock
 
 from langgraph.func import task
 from langgraph.graph import START, StateGraph
@@ -25,6 +27,7 @@ from tests.integration.agents.graphs import CONFIG
 from tests.integration.agents.models import URL
 from tests.integration.agents.turns import State, TurnTestCase, failing_once, in_sequence, reply
 from tests.integration.support.backend import PostgresMixin
+from tests.support.holds import TIMEOUT_SECONDS
 
 
 class AnswerTest(TurnTestCase):
@@ -341,9 +344,16 @@ class HandoverTest(TurnTestCase):
         self.assertEqual(self.run_turn("b", Command(resume="yes")), ["a", "yes"])
 
     def test_parallel_tasks_that_are_answered_one_at_a_time(self):
+        def ask_together(state, ask_model=self.ask_model):
+            reply = ask_model(state)
+            both_have_asked.wait()  # an equal request after an action counts as a second run
+            return reply
+
+        both_have_asked = threading.Barrier(2, timeout=TIMEOUT_SECONDS)
         builder = self.builder = StateGraph(State).add_node("ask", self.node)
         builder.add_conditional_edges(START, lambda _: [Send("ask", {"log": [x]}) for x in "AB"])
-        self.run_turn("first")
+        with mock.patch.object(self, "ask_model", ask_together):
+            self.run_turn("first")
         for number in range(4):
             question = builder.compile(self.saver).get_state(CONFIG).interrupts[0]
             log = self.run_turn(str(number), Command(resume={question.id: "yes"}))
