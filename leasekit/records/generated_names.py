@@ -1,7 +1,7 @@
 """The names that the library gives to the jobs of tasks, and why those jobs can be removed whole.
 
     welcome/@20270108T122618.123456Z-9f3c2b1a8d7e     when it was added, and random digits
-    clean_up/@20270108T030000Z                        its scheduled time
+    clean_up/@20270108T030000Z-scheduled              its time
 
 A forgotten name usually keeps its epoch and its generation forever. The library never generates a
 name twice, so such a job keeps nothing. A program can still use the name again, and two rules tell
@@ -10,6 +10,9 @@ that work from the removed job without any stored row:
 - Its first epoch exceeds the current time in milliseconds, as after `leases reconcile`. A job is
   removed only if its epochs are lower.
 - It has the empty generation, whereas a job whose name the library has generated has GENERATION.
+
+The first rule applies to every name of this form, so no form ends in a bare time, as a program's
+own names can.
 """
 
 import os
@@ -20,7 +23,7 @@ from typing import Final
 
 GENERATION: Final = "generated"
 MARK: Final = "/@"
-_SUFFIX: Final = r"/@[0-9]{8}T[0-9]{6}(\.[0-9]{6})?Z(-[0-9a-f]{12})?\Z"
+_SUFFIX: Final = r"/@[0-9]{8}T[0-9]{6}(\.[0-9]{6})?Z-([0-9a-f]{12}|scheduled)\Z"
 
 
 def new_name(task: str) -> str:
@@ -33,7 +36,7 @@ def name_at(task: str, time_ms: int) -> str:
     """Return the name of the run that is scheduled for a Unix time."""
     seconds, milliseconds = divmod(time_ms, 1000)
     fraction = f".{milliseconds:03}000" if milliseconds else ""
-    return f"{task}{MARK}{_format(seconds)}{fraction}Z"
+    return f"{task}{MARK}{_format(seconds)}{fraction}Z-scheduled"
 
 
 def has_generated_form(name: str) -> bool:

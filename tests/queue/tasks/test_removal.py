@@ -51,7 +51,9 @@ class RemovalTest(TaskTestCase):
 
     def test_worker_keeps_all_other_jobs(self):
         others, task = Tasks(), self.define("task", keep=0)
-        kept = [task.using(name=name).add() for name in ("named", "task/@20200101T000000Z")]
+        kept = [
+            task.using(name=name).add() for name in ("named", "task/@20200101T000000Z-scheduled")
+        ]
         cancel(cancelled := task.add())
         kept += cancelled, self.define("failed", action=fail, attempts=1, keep=0).add()
         kept += self.define("forever", keep=math.inf).add(), self.define("task/@1", others).add()
@@ -157,6 +159,10 @@ class RemovalTest(TaskTestCase):
             self.assertEqual(self.calls[-1], "refused")
             self.assertEqual(self.states(), ["cancelled"] * is_added_again)
             self.assertEqual(self.count_rows(), 3 * is_added_again)
+
+    def test_name_that_ends_in_a_time_is_an_ordinary_one(self):
+        with hold("home/@20270108T030000Z") as held:
+            self.assertEqual(held.epoch, 1)
 
     def test_prune_deletes_the_applications_rows_of_removed_jobs(self):
         def write(held):

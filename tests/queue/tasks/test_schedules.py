@@ -1,5 +1,6 @@
 """When workers add the runs of a schedule."""
 
+import re
 from datetime import datetime
 from unittest import mock
 
@@ -22,7 +23,8 @@ class ScheduleTest(TaskTestCase):
 
     def hours(self):
         """Return the time of each run, in hours since the test's first midnight."""
-        times = [datetime.fromisoformat(name.partition("@")[2]) for (name,) in self.jobs("name")]
+        texts = [re.fullmatch("task/@(.*)-scheduled", name)[1] for (name,) in self.jobs("name")]
+        times = map(datetime.fromisoformat, texts)
         return [(time.timestamp() - self.midnight) / HOUR for time in times]
 
     def work_after(self, hours, tasks=None, **options):
