@@ -13,7 +13,7 @@
 
 All three use the queue's own worker, take functions and coroutine functions, and work with any
 test runner. They also take a task: `payload` then maps its parameters to their arguments, and its
-options do not apply. `reset` empties a database that several tests share.
+attempts, limit and hook do not apply. `reset` empties a database that several tests share.
 """
 
 import os
@@ -34,7 +34,7 @@ from leasekit.holds.held import Held
 from leasekit.queue.api import add
 from leasekit.queue.results import result
 from leasekit.queue.status import status
-from leasekit.queue.tasks.calls import to_handler
+from leasekit.queue.worker.dispatch import is_task
 from leasekit.records.jobs.store import JobStore
 from leasekit.testing.exploration import WARNINGS, Summary, Violation, explore_subject
 from leasekit.testing.replay import check_retry
@@ -44,6 +44,7 @@ from leasekit.testing.states import read_files
 from leasekit.testing.tracing import UserCode
 from leasekit.util.callables import check_function
 from leases import to_seconds
+lazy from leasekit.queue.tasks.calls import new_handler
 
 __all__ = ["Summary", "Violation", "check_replay", "explore", "reset", "run_job"]
 
@@ -90,7 +91,7 @@ def run_job(
             db = cleanup.enter_context(_temporary_database())
         settings = attempt_settings(output, db)
         _add_unless_queued(name, payload, db)
-        if error := run_attempt(to_handler(handler), name, settings).error:
+        if error := run_attempt(_to_handler(handler), name, settings).error:
             raise error
         return result(name, db=db)
 
@@ -132,7 +133,12 @@ def check_replay(
     check_function("then", then)
     with _temporary_database() as db:
         add(name, payload=payload, db=db)
-        check_retry(to_handler(handler), to_handler(then), name, db)
+        check_retry(_to_handler(handler), _to_handler(then), name, db)
+
+
+def _to_handler(handler: Any) -> Any:
+    """Return a handler as it is, or the one for a task, whose arguments are then the payload."""
+    return new_handler(handler._definition) if is_task(handler) else handler
 
 
 @contextmanager
@@ -252,7 +258,7 @@ def explore(
     if not (timeout_seconds := to_seconds("timeout", timeout)):
         raise ValueError("timeout must be more than 0")
     subject = Subject(
-        handler=to_handler(handler),
+        handler=_to_handler(handler),
         name=name,
         payload=payload,
         output=output,

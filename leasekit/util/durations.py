@@ -9,9 +9,9 @@ from leases import to_seconds
 MIN_TTL_SECONDS: Final = 0.1  # a shorter lease would expire between two renewals
 
 
-def wait_seconds(wait: float | timedelta) -> float:
+def wait_seconds(wait: float | timedelta, argument: str = "wait") -> float:
     """Return `wait` in seconds. Unlike other durations, it may be infinite."""
-    return float("inf") if wait == float("inf") else to_seconds("wait", wait)
+    return float("inf") if wait == float("inf") else to_seconds(argument, wait)
 
 
 def check_limit(limit: float | timedelta | None) -> float | None:

@@ -51,7 +51,6 @@ class ResolveOptions(NameOptions):
     count: int | None
     keys: str | None
     queue: str | None
-    prefix: str | None
 
 
 def resolve(argv: Sequence[str]) -> int:

@@ -13,7 +13,7 @@ from leasekit.backends.base import Session
 from leasekit.errors import GiveUp, Retry
 from leasekit.holds.held import Held, gate_of
 from leasekit.queue.tasks.arguments import TaskSignature
-from leasekit.queue.tasks.task import Definition, Task
+from leasekit.queue.tasks.task import Definition
 from leasekit.queue.worker.handlers import NeverRan, check_has_run
 from leasekit.records import generated_names
 from leasekit.records.jobs import values
@@ -59,11 +59,6 @@ def new_handler(task: Definition) -> Callable[[Held], Any]:
         return _check_result(task, result)
 
     return wraps(function)(call_async if iscoroutinefunction(function) else call)
-
-
-def to_handler(handler: Callable[..., Any]) -> Callable[[Held], Any]:
-    """Return a handler as it is, or the one for a task, whose arguments are then the payload."""
-    return new_handler(handler._definition) if isinstance(handler, Task) else handler
 
 
 def _check_result(task: Definition, result: object) -> object:

@@ -1,6 +1,5 @@
 """`Tasks`: the registry of an application's tasks, with its decorator and its worker."""
 
-import math
 from collections.abc import Callable, Iterable
 from datetime import timedelta, tzinfo
 from typing import Any, Concatenate, Final, overload
@@ -14,8 +13,8 @@ from leasekit.records.jobs.names import check_job_name
 from leasekit.records.jobs.new_jobs import check_new_jobs
 from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.callables import check_function
-from leasekit.util.durations import check_limit
-from leases import check_int, check_name, to_seconds
+from leasekit.util.durations import check_limit, wait_seconds
+from leases import check_int, check_name
 lazy from leasekit.queue.tasks.worker import TaskWorker
 lazy from leasekit.queue.worker.dispatch import AsyncHook, Hook
 
@@ -37,7 +36,7 @@ class Tasks:
         self, db: DatabaseSource = None, *, keep: float | timedelta = timedelta(days=30)
     ) -> None:
         self._database = CurrentDatabase(db)
-        self._keep_seconds = _check_keep(keep)
+        self._keep_seconds = wait_seconds(keep, "keep")
         self._definitions: dict[str, Definition] = {}
 
     @overload
@@ -117,7 +116,7 @@ class Tasks:
         limit_seconds = check_limit(limit)
         timetable = check_schedule(cron, every, timezone)
         hook_name = None if on_give_up is None else self._find_hook(on_give_up)
-        keep_seconds = self._keep_seconds if keep is None else _check_keep(keep)
+        keep_seconds = self._keep_seconds if keep is None else wait_seconds(keep, "keep")
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
             check_function("a task", function)
@@ -231,10 +230,6 @@ class Tasks:
     ) -> TaskWorker:
         definitions, db = self._definitions.copy(), self._database.find()
         return TaskWorker(definitions, db, queues, concurrency, forever, grace, ttl)
-
-
-def _check_keep(keep: float | timedelta) -> float:
-    return math.inf if keep == math.inf else to_seconds("keep", keep)
 
 
 def _check_needs_no_arguments(signature: TaskSignature) -> None:

@@ -80,10 +80,8 @@ class TaskWorker(Worker):
 
     async def work_async(self, around: AsyncHook | None) -> list[str]:
         """Implement `Tasks.work_async`."""
-        call, call_async = (
-            combine(self._call, cast(Hook, around)),
-            combine_async(self._call, around),
-        )
+        call = combine(self._call, cast(Hook, around))
+        call_async = combine_async(self._call, around)
         with handle_sigterm(
             self, by_default=self.settings.forever or self.settings.concurrency > 1
         ):

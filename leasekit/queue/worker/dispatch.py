@@ -58,9 +58,14 @@ def by_queue[HandlerT: (Handler, AsyncHandler)](
     return handlers
 
 
-def _check_handler(subject: str, handler: object) -> None:
+def is_task(handler: object) -> bool:
+    """Return whether a handler is a `Task`, without loading the code of tasks."""
     task_module = sys.modules.get("leasekit.queue.tasks.task")  # no task exists without it
-    if task_module and has_type(handler, task_module.Task):
+    return task_module is not None and has_type(handler, task_module.Task)
+
+
+def _check_handler(subject: str, handler: object) -> None:
+    if is_task(handler):
         raise TypeError(f"{subject} is a task, whose jobs only the method `Tasks.work` runs")
     check_takes_held(subject, handler)
 

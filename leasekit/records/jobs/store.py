@@ -125,24 +125,24 @@ class JobStore:
         if request.selection.has_tasks and abs(started_ms - self._brought_back_ms) >= BRING_BACK_MS:
             self._brought_back_ms = started_ms
             lock_next = [*self._next_jobs(task_sql.BRING_BACK, request), *lock_next]
+        split = len(lock_next)  # the last queries before it lock the next jobs, one for each queue
+        of_queues = slice(split - len(request.queues), split)
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
         if all(map(_is_plain_success, endings)):
             try:
                 with self.session.transaction(*lock_next) as transaction:
                     jobs = [ending.claimed for ending in endings]
-                    return self._step(transaction, endings, jobs, request, started_ms)
+                    found = transaction.results[of_queues]
+                    return self._step(transaction, endings, jobs, found, request, started_ms)
             except TransactionConflict:
                 pass
 
         def apply(transaction: Transaction) -> QueueStep:
-            results = transaction.results
-            split = len(results) - len(read_endings)
-            transaction.results, jobs = results[:split], join_jobs(results[split:])
-            return self._step(transaction, endings, jobs, request, started_ms)
+            found, jobs = transaction.results[of_queues], join_jobs(transaction.results[split:])
+            return self._step(transaction, endings, jobs, found, request, started_ms)
 
-        read_endings = _queries_for(endings)
-        return transact(self.session, [*lock_next, *read_endings], apply)
+        return transact(self.session, [*lock_next, *_queries_for(endings)], apply)
 
     def _next_jobs(self, template: str, request: ClaimRequest, **admission: int) -> list[Query]:
         """Return the query for each queue."""
@@ -179,12 +179,12 @@ class JobStore:
         transaction: Transaction,
         endings: Sequence[Ending],
         jobs: Sequence[JobRecord | None],
+        found: list[list[Row]],
         request: ClaimRequest,
         started_ms: int,
     ) -> QueueStep:
-        """Apply the endings to `jobs`, and claim from those that the last queries have locked."""
+        """Apply the endings to `jobs`, and claim from the locked rows of each queue in `found`."""
         self.pending = None  # from a transaction that ended in a conflict
-        found = transaction.results[-len(request.queues) :]
         candidates = take_turns(request, found, self._search.refused)
         changes = Changes(transaction, self._recorder)
         decisions = _decide_all(transaction, changes, endings, jobs)

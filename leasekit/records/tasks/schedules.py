@@ -80,7 +80,7 @@ def _add(session: Session, task: str, schedule: Schedule) -> NewJob | None:
         transaction.update_rows(sql.SWAP_SCHEDULE, [(*new, old.last_time, old.versions)])
         if run:
             insert_job(transaction, run)
-        elif any(queue != schedule.queue for *_, queue in previous_runs):
+        elif is_skipped:
             # If no worker served the task's earlier queue, its run would block all later ones.
             transaction.execute(sql.MOVE_RUN, {"name": old.job, "queue": schedule.queue})
         return run
@@ -91,7 +91,7 @@ def _add(session: Session, task: str, schedule: Schedule) -> NewJob | None:
 
 def _was_unfinished(run: Row, time: int) -> bool:
     """A worker with one slot looks at the schedule only after the run has ended, at `due`."""
-    state, due, _ = run
+    state, due = run
     return bool(state == "open" or (state != "cancelled" and due > time))
 
 

@@ -79,10 +79,12 @@ HAS_JOB_BEHIND_FREE_LOCK: Final = f"""max((
 LIST_SCHEDULES: Final = "SELECT task, last_time, job, versions FROM leases_schedule"
 GET_SCHEDULE: Final = f"{LIST_SCHEDULES} WHERE task = {{task}}"
 GET_PREVIOUS_RUN: Final = """
-SELECT state, due, queue FROM leases_queue
+SELECT state, due FROM leases_queue
 WHERE name = (SELECT job FROM leases_schedule WHERE task = {task})
 """
-MOVE_RUN: Final = "UPDATE leases_queue SET queue = {queue} WHERE name = {name} AND state = 'open'"
+MOVE_RUN: Final = """
+UPDATE leases_queue SET queue = {queue} WHERE name = {name} AND state = 'open' AND queue <> {queue}
+"""
 SWAP_SCHEDULE: Final = RowUpdate("""
 INSERT INTO leases_schedule (task, last_time, job, versions) VALUES (?, ?, ?, ?)
 ON CONFLICT (task) DO UPDATE

@@ -186,7 +186,8 @@ class DatabaseTest(TaskTestCase):
 import sys, leasekit
 def show(): print(sorted(name for name in sys.modules if "leasekit" in name and "tasks" in name
     and not name.startswith("leasekit.util")) != [], "leasekit.queue.tasks.cron" in sys.modules)
-leasekit.add("a"); leasekit.work(print); leasekit.status(); leasekit.forget("a"); show()
+leasekit.add("a"); leasekit.work(print); leasekit.status(); leasekit.forget("a")
+import leasekit.testing; leasekit.testing.run_job(lambda held: None); show()
 from leasekit.tasks import Tasks
 tasks = Tasks(); tasks.task(every=60)(lambda held: None).add(); tasks.work(); show()
 """
