@@ -111,6 +111,7 @@ class RowUpdate(NamedTuple):
 class Transaction(Protocol):
     """A write transaction that has run its queries; `results` has the rows of each.
 
+    On PostgreSQL, `results` omits a statement that cannot return rows, such as a plain UPDATE.
     Statements may be deferred until the commit, so the caller cannot read their effects.
     """
 

@@ -125,8 +125,8 @@ class JobStore:
         if request.selection.has_tasks and abs(started_ms - self._brought_back_ms) >= BRING_BACK_MS:
             self._brought_back_ms = started_ms
             lock_next = [*self._next_jobs(task_sql.BRING_BACK, request), *lock_next]
-        split = len(lock_next)  # the last queries before it lock the next jobs, one for each queue
-        of_queues = slice(split - len(request.queues), split)
+        # Count from the end, because `BRING_BACK` has a result only on SQLite.
+        of_queues = slice(-len(request.queues), None)
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
         if all(map(_is_plain_success, endings)):
@@ -139,10 +139,13 @@ class JobStore:
                 pass
 
         def apply(transaction: Transaction) -> QueueStep:
-            found, jobs = transaction.results[of_queues], join_jobs(transaction.results[split:])
+            results = transaction.results
+            split = len(results) - len(read_endings)
+            found, jobs = results[:split][of_queues], join_jobs(results[split:])
             return self._step(transaction, endings, jobs, found, request, started_ms)
 
-        return transact(self.session, [*lock_next, *_queries_for(endings)], apply)
+        read_endings = _queries_for(endings)
+        return transact(self.session, [*lock_next, *read_endings], apply)
 
     def _next_jobs(self, template: str, request: ClaimRequest, **admission: int) -> list[Query]:
         """Return the query for each queue."""
