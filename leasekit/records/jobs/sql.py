@@ -173,10 +173,11 @@ FROM_OPEN_IN_QUEUE: Final = """
 FROM leases_queue INDEXED BY leases_queue_order WHERE state = 'open' AND queue = {queue}
 """
 _FROM_OPEN: Final = f"{FROM_OPEN_IN_QUEUE} AND lane = {{lane}}"
-# The subquery keeps the planner from joining all jobs to all leases. `grace_ms` extends every lease
-# by the length of a recent outage, during which no worker could renew.
-IS_FREE: Final = """coalesce((
-    SELECT deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL
+# `grace_ms` extends every lease by the length of a recent outage, during which nobody could renew.
+LEASE_IS_FREE: Final = "deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL"
+# The subquery keeps the planner from joining all jobs to all leases.
+IS_FREE: Final = f"""coalesce((
+    SELECT {LEASE_IS_FREE}
     FROM lease WHERE resource = name
 ), TRUE)"""
 # For a free job: its latest attempt is counted but has no outcome, or a claim has found it so.

@@ -9,6 +9,7 @@ from leasekit.records.jobs.sql import (
     IS_FREE,
     IS_SERVED,
     LEASE_AND_SINK_COLUMNS,
+    LEASE_IS_FREE,
     TASK_LANE,
     WAITING_LANE,
 )
@@ -59,7 +60,7 @@ SELECT (
 ) AS first_number
 FROM lanes WHERE found > '{TASK_LANE}' AND coalesce((
     SELECT (
-        SELECT deadline <= {{now}} - {{grace_ms}} OR lease.result IS NOT NULL
+        SELECT {LEASE_IS_FREE}
         FROM lease WHERE resource = job
     ) FROM leases_lock WHERE name = substr(found, {len(WAITING_LANE) + 1})
 ), TRUE)
