@@ -1,7 +1,7 @@
 """A lease table and sink that implement the JSON protocol, with one deliberate bug.
 
 Use this program as a template for a store in another language. It reads one JSON request per line
-from stdin and writes one reply per line to stdout; see docs/guides/custom-stores.md.
+from stdin and writes one reply per line to stdout; see docs/guides/other-stores.md.
 
 The bug is that the sink accepts every write without checking the fence, so these tests fail:
 

@@ -34,7 +34,7 @@ no commits (3)
 command failed, uncommitted changes, history rewritten (1)
     The command must exit with status 0, commit all its changes, and only add commits.
 
-See docs/guides/remote-files.md for the limits.
+See docs/guides/files.md for the limits.
 """
 
 import argparse

@@ -85,7 +85,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--process",
         metavar="COMMAND",
         type=process.command,
-        help="test a program that implements the protocol in docs/guides/custom-stores.md",
+        help="test a program that implements the protocol in docs/guides/other-stores.md",
     )
     group.add_argument(
         "--patience",

@@ -22,7 +22,7 @@ When a call returns, its change is on disk on a majority of the members. It can 
 snapshot is restored, or if a majority of the members lose their disks and restart under their old
 names. Run `leases.reconcile` before you restart the workers.
 
-See docs/guides/etcd.md for recommended versions, compaction and the handling of lost responses.
+See docs/guides/other-stores.md for the recommended versions and for compaction.
 """
 
 from leasekit.backends.etcd.store import FencedSink, LeaseTable, fresh

@@ -61,6 +61,13 @@ ORIGINALS = {
     "leasekit.etcd.FencedSink": "leases.FencedSink",
     "leasekit.etcd.LeaseTable": "leases.LeaseTable",
 }
+# The entries of these modules list only how they differ from their originals.
+VARIANTS = (
+    "leasekit.coroutines.",
+    "leasekit.sql.coroutines.",
+    "leasekit.postgres.",
+    "leasekit.etcd.",
+)
 INDEX_GROUPS = "Functions", "Types", "Exceptions", "Constants"
 
 
@@ -120,7 +127,12 @@ def api_pages() -> Iterator[tuple[str, str]]:
     for page, parts in pages.items():
         blocks: list[str] = []
         for part in parts:
-            blocks += [part] if isinstance(part, str) else render_entry(repeats.shorten(part))
+            if isinstance(part, str):
+                blocks.append(part)
+            elif not part.path.startswith(VARIANTS):
+                blocks += render_entry(repeats.shorten(part))
+            elif differences := repeats.list_differences(part):
+                blocks += render_entry(differences)
         yield page, "\n\n".join(blocks)
 
 

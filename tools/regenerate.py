@@ -32,12 +32,10 @@ def experiment_blocks() -> dict[str, dict[str, str]]:
         "docs/concepts/leases-and-fencing.md": {
             "story": code_block("".join(traces)),
         },
-        "docs/concepts/model-checker.md": {
-            "tables": code_block(printed(show_tables, results)),
-        },
         "experiment/README.md": {"modules": import_diagram("experiment")},
         "docs/reference/experiment.md": {
             "scenarios": code_block(printed(show_table, summary_table(scenarios))),
+            "tables": code_block(printed(show_tables, results)),
         },
     }
 

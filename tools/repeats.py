@@ -48,6 +48,28 @@ class Repeats:
         ]
         return entry._replace(sections=sections)
 
+    def list_differences(self, entry: Entry) -> Entry | None:
+        """Return what the entry adds to its original, or None for a method that adds nothing."""
+        original = self._find_original(entry)
+        if original is None:
+            return self.shorten(entry)
+        if _has_same_contract(entry, original):
+            sections = self._list_additions(entry, original)
+            if entry.is_method and len(sections) == 1:
+                return None
+        else:
+            sections = [
+                Section(kind, own_rows)
+                for kind, rows in entry.sections
+                if (own_rows := [row for row in rows if not _is_covered(original, kind, row)])
+            ]
+            sections = self.shorten(entry._replace(sections=sections)).sections
+            rest = Row("", f"Otherwise as {self._link(entry, original)}.")
+            sections.append(Section("Text", [rest]))
+        has_same_signature = entry.declaration.replace("async ", "", 1) == original.declaration
+        declaration = "" if has_same_signature else entry.declaration
+        return entry._replace(declaration=declaration, sections=sections)
+
     def _find_original(self, entry: Entry) -> Entry | None:
         if entry.path in self._originals:
             return self._entries[self._originals[entry.path]]

@@ -1,6 +1,7 @@
 """Test the reference generator: python3 -m unittest tools.test_docstrings"""
 
 import unittest
+from functools import partial
 
 import griffe
 
@@ -74,7 +75,7 @@ def markdown(source, **options):
         return "\n\n".join(block for entry in entries for block in render_entry(entry))
 
 
-def shortened(*pages, originals=None):
+def shortened(*pages, originals=None, method=Repeats.shorten):
     """Return the text of each entry by its path. The sources become the modules `a`, `b`, `c`."""
     entries, links = {}, {}
     for page, source in zip("abc", pages, strict=False):
@@ -83,7 +84,8 @@ def shortened(*pages, originals=None):
                 for entry in read_entries(module[name], f"{page}.{name}", name, 2, strict=False):
                     entries[entry.path], links[entry.path] = entry, f"{page}.md#{entry.title}"
     repeats = Repeats(entries, links, originals or {})
-    return {path: "\n".join(render_entry(repeats.shorten(each))) for path, each in entries.items()}
+    kept = filter(None, (method(repeats, entry) for entry in entries.values()))
+    return {entry.path: "\n".join(render_entry(entry)) for entry in kept}
 
 
 def help_sections(**helps):
@@ -222,6 +224,21 @@ class RepeatsTest(unittest.TestCase):
         )
         texts = shortened(SOURCE, store.replace("= 5", "= 6"), originals={"b.Table": "a.Table"})
         self.assertIn("Take it.", texts["b.Table.claim"])
+
+    def test_variant_lists_only_its_differences(self):
+        differences = partial(shortened, originals={"b": "a"}, method=Repeats.list_differences)
+        version = ADD.replace("def", "async def").replace("disk is full", "disk is slow")
+        self.assertEqual(
+            differences(ADD, version)["b.add"].splitlines()[1:],
+            ["**Raises** `OSError`: The disk is slow.", "Otherwise as [`a.add`](a.md#add)."],
+        )
+        self.assertIn("db: int", differences(ADD, ADD.replace("db: str", "db: int"))["b.add"])
+
+    def test_variant_omits_a_method_that_adds_nothing(self):
+        options = {"originals": {"b.Table": "a.Table"}, "method": Repeats.list_differences}
+        self.assertNotIn("b.Table.claim", shortened(SOURCE, SOURCE, **options))
+        store = SOURCE.replace("name is empty", "server is down")
+        self.assertIn("server is down", shortened(SOURCE, store, **options)["b.Table.claim"])
 
 
 class CommandHelpTest(unittest.TestCase):

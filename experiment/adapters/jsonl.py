@@ -1,6 +1,6 @@
 """The client side of the JSON protocol: start a program, send requests and validate responses.
 
-See docs/guides/custom-stores.md.
+See docs/guides/other-stores.md.
 """
 
 import json

@@ -13,7 +13,7 @@ In a restore case, an earlier worker has already claimed, written and released. 
 is backed up once at any point and restored once at any later point. In the reconciled cases,
 `reconcile` runs immediately after the restore, before any other call.
 
-See docs/concepts/model-checker.md for the results and the limits of the model.
+See docs/reference/experiment.md for the results and the limits of the model.
 """
 
 import gc

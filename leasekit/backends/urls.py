@@ -60,7 +60,7 @@ def locate(db: DatabaseArgument = None) -> Backend:
             from leasekit.backends.postgres.backend import PostgresBackend
         except ImportError:
             raise LeasesError(
-                "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1.2'"
+                "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.3.6'"
             ) from None
 
         return PostgresBackend(address)

@@ -119,11 +119,11 @@ class TerminalTest(CommandTest):
 
 
 class GuideDemonstrationTest(ExampleTest):
-    """The stale-worker demonstration in docs/guides/output-files.md."""
+    """The stale-worker demonstration in docs/guides/files.md."""
 
     @slow
     def test_resumed_stale_worker_does_not_publish(self) -> None:
-        (example,) = code_blocks("docs/guides/output-files.md", "bash")
+        example, _git_push = code_blocks("docs/guides/files.md", "bash")
         suspend_first, run_second, resume_first, show_file = example.splitlines()
         terminal = Terminal(self)
         self.assertIn("Stopped", terminal.run(suspend_first))

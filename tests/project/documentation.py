@@ -11,8 +11,8 @@ from leasekit.sql.adapters.base import MIN_SQLITE_VERSION
 from tests.support.commands import ROOT, CommandTest
 from tests.support.settings import make_executable
 
-# Their sessions need a framework, so tests/integration/agents/test_guides.py runs them.
-AGENT_GUIDES = ROOT / "docs/guides/agents.md", ROOT / "docs/guides/agent-approvals.md"
+# Its sessions need a framework, so tests/integration/agents/test_guides.py runs them.
+AGENT_GUIDE = ROOT / "docs/guides/agents.md"
 
 requires_leasekit_sql = unittest.skipIf(
     sqlite3.sqlite_version_info < MIN_SQLITE_VERSION, "SQLite is too old for leasekit.sql"
@@ -94,11 +94,13 @@ class ExampleTest(CommandTest):
         if not doctest.OutputChecker().check_output(documented, actual, flags):
             self.assertEqual(actual, documented)
 
-    def follow_page(self, page):
+    def follow_page(self, page, until=None):
         """Save a page's programs, apply its diffs and check its sessions, as a reader does."""
         self.add_command("python3", f'"{sys.executable}"')
         self.environment |= {"LC_ALL": "C", "PYTHONUNBUFFERED": "1"}
         text = (ROOT / page).read_text("utf-8")
+        if until:
+            text, _ = text.split(f"\n## {until}\n")
         for prose, language, block in re.findall(r"(?s)(.*?)```(\w+)\n(.*?)```", text):
             if language == "console":
                 self.check_session(block)

@@ -287,5 +287,5 @@ class CrossReferencesTest(unittest.TestCase):
         rows = [*results["guarantees"].values()]
         rows += [row for cases in results["restores"].values() for row in cases.values()]
         schedules = sum(row["split"]["schedules"] for row in rows)
-        page = (PROJECT_ROOT / "docs" / "concepts" / "model-checker.md").read_text(encoding="utf-8")
+        page = (PROJECT_ROOT / "docs" / "reference" / "experiment.md").read_text(encoding="utf-8")
         self.assertIn(f"about {schedules / 1e9:.1f} billion interleavings", page)

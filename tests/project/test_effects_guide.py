@@ -48,7 +48,7 @@ class EffectsGuideTest(ExampleTest):
         return result(JOB, db=self.db)
 
     def test_every_python_block_has_a_test(self):
-        headings = [PROGRAM, NOT_PERFORMED, SDK, REPLAY_RULE, SKIPPING, CHECK]
+        headings = [PROGRAM, NOT_PERFORMED, SDK, CHECK, REPLAY_RULE, SKIPPING]
         self.assertEqual(list(blocks_by_heading(PAGE, "python")), headings)
 
     @slow

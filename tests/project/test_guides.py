@@ -17,7 +17,7 @@ from leases import Fenced, Lease
 from run_experiment import DESCRIPTIONS
 from tests.conformance.contract import contract
 from tests.core import test_replaced_file
-from tests.project.documentation import code_blocks
+from tests.project.documentation import code_blocks, run_block
 from tests.support.core import PROJECT_ROOT, DatabaseTest, lease
 from tests.support.slow import slow
 from tools.regenerate import experiment_blocks, survey_blocks
@@ -36,8 +36,9 @@ class GuideCodeTest(DatabaseTest):
     def read_page(self, page: str) -> str:
         return (PROJECT_ROOT / page).read_text(encoding="utf-8")
 
-    def load_page(self, page: str = "docs/guides/library.md") -> dict[str, Any]:
-        """Run a page's Python blocks as one module, and return its namespace."""
+    def load_page(self) -> dict[str, Any]:
+        """Run the library guide's Python blocks as one module, and return its namespace."""
+        page = "docs/guides/library.md"
         namespace: dict[str, Any] = {}
         for block in code_blocks(page, "python"):
             exec(compile(block, page, "exec"), namespace)
@@ -65,7 +66,7 @@ class GuideCodeTest(DatabaseTest):
 
     @slow
     def test_custom_store_guide_builds_the_contract_suite(self) -> None:
-        namespace = self.load_page("docs/guides/custom-stores.md")
+        namespace = run_block("docs/guides/other-stores.md", "Run the checks")
         with contextlib.redirect_stdout(io.StringIO()) as stdout:
             suite = namespace["load_tests"](None, unittest.TestSuite(), None)
         self.assertEqual(suite.countTestCases(), contract(leases, "").countTestCases())

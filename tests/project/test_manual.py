@@ -12,8 +12,9 @@ import leases
 from leasekit import cancel, hold, status
 from leases import Fenced, FencedSink
 from tests.project.documentation import (
-    AGENT_GUIDES,
+    AGENT_GUIDE,
     ExampleTest,
+    blocks_by_heading,
     code_blocks,
     requires_leasekit_sql,
 )
@@ -73,15 +74,16 @@ class PythonExamplesTest(ExampleTest):
                 self.fail("the transaction was admitted")
 
     @slow
-    def test_history_and_logging_pages(self):
-        self.check_page("docs/operations/history.md")
+    def test_logging_example(self):
         # tests/integration/drivers/test_sentry_guide.py runs the second, which needs Sentry's SDK.
         log_events, _sentry = code_blocks("docs/operations/monitoring.md", "python")
         self.check_program(log_events)
 
     @slow
     def test_tools_guide(self):
-        self.check_program("\n".join(code_blocks("docs/guides/tools.md", "python")))
+        blocks = blocks_by_heading("docs/guides/tools.md", "python")
+        del blocks["Wrap an MCP server's tools"]  # see tests/integration/agents/
+        self.check_program("\n".join(blocks.values()))
 
     @slow
     def test_queue_guide(self):
@@ -89,11 +91,10 @@ class PythonExamplesTest(ExampleTest):
 
     @slow
     def test_tasks_guide(self):
-        *programs, notify, clean_up = code_blocks("docs/guides/tasks.md", "python")
+        *programs, clean_up = code_blocks("docs/guides/tasks.md", "python")
         for program in programs:
             self.check_program(program)
-        for program in notify, clean_up:
-            self.check_program(program, stderr="'.../@...' was given up: ...")
+        self.check_program(clean_up, stderr="'.../@...' was given up: ...")
 
     @slow
     @requires_leasekit_sql
@@ -118,8 +119,10 @@ class PythonExamplesTest(ExampleTest):
 
     @unittest.skipUnless(os.name == "posix", "`edit` requires POSIX")
     @slow
-    def test_shared_edits_guide(self):
-        self.check_page("docs/guides/shared-edits.md")
+    def test_edit_example(self):
+        self.check_program(
+            blocks_by_heading("docs/guides/files.md", "python")["Edit a shared file"]
+        )
 
 
 @slow
@@ -128,7 +131,7 @@ class ShellExamplesTest(ExampleTest):
     def test_every_console_session_prints_the_documented_output(self):
         pages = [page for page in sorted(ROOT.glob("docs/*/*.md")) if code_blocks(page, "console")]
         self.assertGreaterEqual(len(pages), 5)
-        for page in sorted({*pages} - {*AGENT_GUIDES}):
+        for page in sorted({*pages} - {AGENT_GUIDE}):
             self.setUp()  # each page starts with an empty directory and database
             for session in code_blocks(page, "console"):
                 with self.subTest(page.name, session=session):

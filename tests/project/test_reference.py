@@ -19,26 +19,17 @@ from tests.support.slow import slow
 
 # The messages in the troubleshooting page that a database or its driver writes.
 FOREIGN_MESSAGES = {
-    "database or disk is full",
-    "table leases_job has no column named",
-    "no such index: leases_job_due",
     "file is not a database",
     "database disk image is malformed",
     "can only be used in that same thread",
     "password authentication failed",
     "no password supplied",
-    'schema "jobs" does not exist',
     'relation "leases_retention" does not exist',
-    'column "state" does not exist',
-    'column "name" does not exist',
-    "permission denied for table leases_job",
     "index row size",
     "index row requires",
     "canceling statement due to lock timeout",
-    "statement pooling mode",
     "user name is empty",
     "request is too large",
-    "received message larger than max",
     "database space exceeded",
 }
 # The start of a command or other code on that page. Any other span with a space is a message.

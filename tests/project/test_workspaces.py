@@ -1,4 +1,4 @@
-"""Check what docs/guides/remote-files.md says about its recipe for workspaces."""
+"""Check what docs/guides/files.md says about its recipe for workspaces."""
 
 import io
 import os
@@ -21,7 +21,7 @@ class WorkspaceTest(ExampleTest):
         patcher = mock.patch.dict(os.environ, LEASES_DB=str(self.db))
         patcher.start()
         self.addCleanup(patcher.stop)
-        (self.program,) = code_blocks("docs/guides/remote-files.md", "python")
+        _edit, self.program = code_blocks("docs/guides/files.md", "python")
         self.recipe = {}
         with redirect_stdout(io.StringIO()):
             exec(self.program, self.recipe)

@@ -11,42 +11,32 @@ subtrees:
       - file: docs/guides/library
       - file: docs/guides/hold
       - file: docs/guides/commands
-      - file: docs/guides/output-files
-      - file: docs/guides/shared-edits
-      - file: docs/guides/remote-files
+      - file: docs/guides/files
       - file: docs/guides/transactions
       - file: docs/guides/effects
+      - file: docs/guides/tasks
       - file: docs/guides/queue
   - caption: Applications
     entries:
-      - file: docs/guides/tasks
       - file: docs/guides/applications
       - file: docs/guides/django
       - file: docs/guides/testing-handlers
-  - caption: Agents
-    entries:
       - file: docs/guides/agents
-      - file: docs/guides/agent-approvals
-      - file: docs/guides/agent-providers
-      - file: docs/guides/langgraph
       - file: docs/guides/tools
+      - file: docs/guides/langgraph
   - caption: Operations
     entries:
       - file: docs/operations/troubleshooting
       - file: docs/guides/services
       - file: docs/operations/sqlite
       - file: docs/guides/postgresql
-      - file: docs/guides/etcd
-      - file: docs/operations/history
       - file: docs/operations/monitoring
       - file: docs/operations/backup-and-restore
       - file: docs/operations/upgrade
-      - file: docs/operations/platforms
   - caption: Concepts
     entries:
       - file: docs/concepts/contract
       - file: docs/concepts/leases-and-fencing
-      - file: docs/concepts/delivery-semantics
   - caption: Reference
     entries:
       - file: docs/reference/api
@@ -69,11 +59,10 @@ subtrees:
     entries:
       - file: docs/contributing/audit
       - file: docs/reference/experiment
-      - file: docs/concepts/model-checker
       - file: benchmarks/README
       - file: benchmarks/survey/README
       - file: benchmarks/survey/details
-      - file: docs/guides/custom-stores
+      - file: docs/guides/other-stores
       - file: docs/contributing/architecture
       - file: docs/contributing/testing
       - file: experiment/README

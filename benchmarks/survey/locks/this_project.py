@@ -117,7 +117,7 @@ class Etcd(TakeOver):
     title = "this project: etcd"
     server = "etcd"
     on_file = False
-    page = "../../docs/guides/etcd.md"
+    page = "../../docs/guides/other-stores.md"
 
     @classmethod
     def opened(cls, place: Path) -> tuple[Any, Any]:

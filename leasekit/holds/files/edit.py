@@ -55,7 +55,7 @@ def edit(
     The block changes `held.output`, a copy of the file. When the block exits without an exception,
     the copy atomically replaces the file, provided that the file still has its original content.
     Otherwise the file is left alone and `Changed` is raised. This also detects changes by programs
-    that take no lease; docs/operations/platforms.md lists the limits of that detection. An
+    that take no lease; docs/operations/sqlite.md lists the limits of that detection. An
     identical change is a conflict too, because two increments from 0 to 1 must not both succeed. If
     the block leaves the copy unchanged, nothing is published.
 

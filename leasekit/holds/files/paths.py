@@ -28,7 +28,7 @@ def to_local_path(output: str | os.PathLike[str], argument: str) -> str:
     if url and not os.path.isdir(url[0]):
         raise ValueError(
             f"{argument} must be a file on this machine, not a URL ({url[1]}://...); "
-            "for a bucket or a git branch, see docs/guides/remote-files.md"
+            "for a bucket or a git branch, see docs/guides/files.md"
         )
     path = os.fspath(output)
     if not isinstance(path, str):

@@ -103,7 +103,7 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         self.assert_reports(self.run_job(run), 1)
 
     def test_mcp_server_acts_once_and_its_error_is_no_success(self):
-        guide = run_block("docs/guides/agent-providers.md", "Wrap an MCP server's tools")
+        guide = run_block("docs/guides/tools.md", "Wrap an MCP server's tools")
         arguments = [str(MAIL_SERVER), str(self.file)]
 
         async def run(held, **options):

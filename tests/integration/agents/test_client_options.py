@@ -114,7 +114,7 @@ class NormalizeTest(RecordingTestCase):
         super().setUp()
         names = {"async_http_client": async_http_client}
         exec(
-            blocks_by_heading("docs/guides/agent-providers.md", "python")["Say what may differ"],
+            blocks_by_heading("docs/guides/agents.md", "python")["Say what may differ"],
             names,
         )
         self.without_ids = names["without_ids"]

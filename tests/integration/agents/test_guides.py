@@ -1,4 +1,4 @@
-"""Follow the agent guides as a reader does, and run the LangGraph guide's examples."""
+"""Follow the agents guide as a reader does, and run the LangGraph guide's examples."""
 
 import itertools
 from unittest import mock
@@ -12,7 +12,7 @@ from langgraph.types import Command, interrupt
 from leasekit.agents import current, tool
 from leasekit.langgraph import turn
 from leasekit.testing import run_job
-from tests.project.documentation import AGENT_GUIDES, ExampleTest, code_blocks, run_block
+from tests.project.documentation import AGENT_GUIDE, ExampleTest, code_blocks, run_block
 
 LANGGRAPH = "docs/guides/langgraph.md"
 # Each process gets other amounts, but every run of the test gets those that the guides show.
@@ -30,8 +30,7 @@ class GuideTest(ExampleTest):
     def test_agent_is_resumed_tested_repaired_and_approved(self):
         (self.folder / "fake_model.py").write_text(SEEDED_MODEL)
         self.environment["OPENAI_AGENTS_DISABLE_TRACING"] = "1"
-        for page in AGENT_GUIDES:
-            self.follow_page(page)
+        self.follow_page(AGENT_GUIDE, until="Use another framework or provider")
 
     def test_second_turn_answers_the_first_ones_question(self):
         message, answer, *_ = code_blocks(LANGGRAPH, "python")

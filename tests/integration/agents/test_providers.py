@@ -24,7 +24,7 @@ from tests.support.core import PROJECT_ROOT
 from tests.support.holds import HoldTestCase
 from tests.support.supervisor import Supervisor, WorkerProcess
 
-GUIDE = "docs/guides/agent-providers.md"
+GUIDE = "docs/guides/agents.md"
 MESSAGES = [{"role": "user", "content": "Settle order 7."}]
 TIMEOUT_SECONDS = 90
 

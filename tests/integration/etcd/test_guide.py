@@ -1,4 +1,4 @@
-"""Test the example in docs/guides/etcd.md."""
+"""Test the example in docs/guides/other-stores.md."""
 
 import unittest
 
@@ -9,4 +9,4 @@ from tools import servers
 class EtcdGuideTest(unittest.TestCase):
     def test_example_prints_the_documented_output(self) -> None:
         with servers.etcd() as server:
-            check_example(self, "etcd.md", server.environment)
+            check_example(self, "other-stores.md", server.environment)

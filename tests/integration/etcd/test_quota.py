@@ -1,4 +1,4 @@
-"""Fill etcd to its quota, and recover with the commands in docs/guides/etcd.md."""
+"""Fill etcd to its quota, and recover with the commands in docs/guides/other-stores.md."""
 
 import os
 import subprocess
@@ -22,7 +22,7 @@ class QuotaTest(unittest.TestCase):
 
     def recovery_commands(self) -> str:
         """Return the etcdctl commands from the guide."""
-        lines = (GUIDES / "etcd.md").read_text(encoding="utf-8").splitlines()
+        lines = (GUIDES / "other-stores.md").read_text(encoding="utf-8").splitlines()
         return "\n".join(line for line in lines if line.startswith("etcdctl "))
 
     def test_documented_commands_recover_a_full_database(self) -> None:

@@ -61,7 +61,7 @@ class SiteTest(BrowserTestCase):
 
     def test_search_finds_the_terms_of_other_queues(self):
         guide = (ROOT / "docs/guides/queue.md").read_text("utf-8")
-        terms = re.findall(r"(?m)^\| \*\*(.+?)\*\*", guide)
+        terms = re.findall(r"(?m)^- \*\*(.+?)\*\*", guide)
         self.assertIn("Dead letter queue", terms)
         for term in terms:
             with self.subTest(term):
