@@ -36,10 +36,7 @@ class _EtcdTable[RowT: (LeaseRow, SinkRow)](Client):
     _row_type: type[RowT]
 
     def get(self, resource: str) -> RowT | None:
-        """Return the resource's row, or None if it has none.
-
-        Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
-        """
+        """Return the resource's row, or None if it has none, as `get` in `leases` does."""
         check_name("resource", resource)
         row, _revision, _write_id = self._read(resource, self._start_call())
         return row

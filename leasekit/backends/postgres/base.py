@@ -96,10 +96,7 @@ class PostgresTable[RowT: (LeaseRow, SinkRow)]:
         return tuple(name for (name,) in rows)
 
     def get(self, resource: str) -> RowT | None:
-        """Return the resource's row, or None if it has none.
-
-        Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
-        """
+        """Return the resource's row, or None if it has none, as `get` in `leases` does."""
         check_name("resource", resource)
         return self._transact(lambda: self._fetch_row(self._get_sql, resource), commit=False)
 
