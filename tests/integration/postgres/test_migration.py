@@ -229,13 +229,14 @@ class FourthVersionPrivilegeTest(PrivilegeTest):
         )
 
     def test_rows_that_a_policy_hides_from_the_owner_are_converted(self) -> None:
+        self.execute(f"GRANT CREATE ON SCHEMA {self.schema} TO {self.role}")  # an owner needs it
         for table in self.tables():
             self.execute(f"ALTER TABLE {table} OWNER TO {self.role}")
-        self.execute(f"GRANT CREATE ON SCHEMA {self.schema} TO {self.role}")
         self.addCleanup(self.execute, f"REASSIGN OWNED BY {self.role} TO CURRENT_USER")
         self.execute("ALTER TABLE leases_queue ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
         self.assert_succeeds("migrate")
         is_forced = "SELECT relforcerowsecurity FROM pg_class WHERE oid = 'leases_queue'::regclass"
         self.assertEqual(self.query(is_forced), [(True,)])
+        self.execute("ALTER TABLE leases_queue DISABLE ROW LEVEL SECURITY")  # for this connection
         rows = self.query("SELECT attempt_state FROM leases_queue WHERE name = 'dead'")
         self.assertEqual(rows, [("counted",)])
