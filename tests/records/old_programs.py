@@ -204,6 +204,43 @@ def fill_marks():
     work(handle, queue="marks", attempts=1)
 
 
+# ---- Tasks
+
+
+def define_tasks():
+    from leasekit import GiveUp
+    from leasekit.tasks import Tasks
+
+    tasks = Tasks()
+
+    @tasks.task(queue="hooks")
+    def notify(held, name, state, reason, arguments):
+        act("notify", state, arguments)
+
+    @tasks.task(queue="tasks", lock="account/{account}", on_give_up=notify)
+    def deposit(held, account, amount):
+        if amount < 0:
+            raise GiveUp("negative")
+        held.effect("pay", lambda key: act("pay", amount))
+        if is_filling():
+            os._exit(0)
+
+    @tasks.task(queue="schedule", every=60)
+    def sweep(held):
+        act("sweep")
+
+    return tasks, deposit
+
+
+def fill_tasks():
+    """Leave a schedule, a hook's job, a lock whose holder has died, and a job that needs it."""
+    tasks, deposit = define_tasks()
+    tasks.work(queues=["schedule"])
+    for amount in -1, 1, 2:
+        deposit.add("ada", amount)
+    tasks.work(queues=["tasks"], ttl=600)
+
+
 # ---- Tools
 
 
@@ -339,6 +376,7 @@ PARTS = {
     "effects": fill_effects,
     "retention": fill_retention,
     "marks": fill_marks,
+    "tasks": fill_tasks,
     "tools": fill_tools,
     "typed": lambda: fill_tools("typed"),
     "replies": fill_replies,

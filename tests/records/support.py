@@ -1,6 +1,7 @@
 """Fixtures for tests of databases that an earlier release wrote."""
 
 import hashlib
+import json
 import os
 import sqlite3
 import time
@@ -22,6 +23,7 @@ TIMES: Final = {
     "lease": ["deadline"],
     "leases_job": ["due"],
     "leases_queue": ["due", "ready_at"],
+    "leases_schedule": ["last_time"],
     "leases_event": ["recorded_at"],
 }
 HOUR_MS: Final = 3_600_000
@@ -100,6 +102,13 @@ class SchemaTestCase(CommandTest):
             for column in TIMES[table]
         )
         self.execute(";".join(updates))
+        if "leases_schedule" in tables:
+            for task, versions in self.query("SELECT task, versions FROM leases_schedule"):
+                moved = {key: start - milliseconds for key, start in json.loads(versions).items()}
+                self.execute(
+                    f"UPDATE leases_schedule SET versions = '{json.dumps(moved)}' "
+                    f"WHERE task = '{task}'"
+                )
 
     def write_new_queue(self) -> None:
         leasekit.add("done", payload={"in": "é"}, db=self.address)

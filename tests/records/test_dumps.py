@@ -7,6 +7,7 @@ import unittest
 from contextlib import closing
 
 import leasekit
+import leasekit.testing
 from leases import FencedSink, Lease, LeaseTable, reconcile
 from tests.project.documentation import requires_leasekit_sql
 from tests.records import old_programs
@@ -61,7 +62,9 @@ class DumpTest(DumpTestCase):
             old_programs.act(held.name, held.attempt)
             held.output.touch()
 
-        for subtest in self.each_dump("9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.14.0", "0.27.0"):
+        for subtest in self.each_dump(
+            "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.14.0", "0.27.0", "0.28.0"
+        ):
             with subtest:
                 states = {
                     "given up": ("given up", 1),
@@ -85,7 +88,7 @@ class DumpTest(DumpTestCase):
                 self.assert_succeeds("check")
 
     def test_payloads_results_and_priorities_stay(self):
-        for subtest in self.each_dump("0.12.0", "0.13.0", "0.14.0", "0.27.0"):
+        for subtest in self.each_dump("0.12.0", "0.13.0", "0.14.0", "0.27.0", "0.28.0"):
             with subtest:
                 self.assertEqual(leasekit.result("echo"), {"text": "é"})
                 self.assertEqual(leasekit.add("echo", payload={"text": "é"}, queue="payloads"), 0)
@@ -97,7 +100,7 @@ class DumpTest(DumpTestCase):
         def handle(held):
             old_programs.act(held.name, held.attempt)
 
-        for _ in self.each_dump("0.27.0"):
+        for _ in self.each_dump("0.27.0", "0.28.0"):
             self.assertRegex(leasekit.status("uncounted").jobs[0].owner, r"^host:\d+$")
             self.assertEqual(leasekit.status("crashed").jobs[0].reason, "its worker died")
             self.finish(handle, "uncounted")
@@ -105,13 +108,13 @@ class DumpTest(DumpTestCase):
 
     @requires_leasekit_sql
     def test_recorded_operations_are_not_repeated(self):
-        for subtest in self.each_dump("0.13.0", "0.27.0"):
+        for subtest in self.each_dump("0.13.0", "0.27.0", "0.28.0"):
             with subtest:
                 leasekit.add("new", queue="operations")
                 self.assertEqual(self.finish(old_programs.pay, "operations"), [("new", "payment")])
 
     def test_effects_are_not_repeated(self):
-        for subtest in self.each_dump("0.14.0", "0.15.0", "0.20.0", "0.27.0"):
+        for subtest in self.each_dump("0.14.0", "0.15.0", "0.20.0", "0.27.0", "0.28.0"):
             with subtest:
                 self.assertEqual(self.list_states("effects")["unknown"], ("unknown", 1))
                 leasekit.resolve("unknown", "mail", attempt=1, done="looked up")
@@ -121,8 +124,17 @@ class DumpTest(DumpTestCase):
                 results |= {"unknown": "looked up", "resolved": "found"}
                 self.assertEqual({name: leasekit.result(name) for name in results}, results)
 
+    def test_tasks_keep_their_steps_hooks_and_schedules(self):
+        for _ in self.each_dump("0.28.0"):
+            tasks, _deposit = old_programs.define_tasks()
+            with self.assertLogs("leasekit"):  # the takeover
+                self.assertEqual(tasks.work(), [])
+            leasekit.testing.reset(self.address)  # closes the connections
+            hook = "notify", "given up", {"account": "ada", "amount": -1}
+            self.assertCountEqual(old_programs.calls, [hook, ("pay", 2), ("sweep",)])
+
     def test_history_stays(self):
-        for subtest in self.each_dump("0.15.0", "0.20.0", "0.27.0"):
+        for subtest in self.each_dump("0.15.0", "0.20.0", "0.27.0", "0.28.0"):
             with subtest:
                 stored = self.query("SELECT name, epoch, kind FROM leases_event ORDER BY number")
                 events = leasekit.history()
@@ -133,7 +145,7 @@ class DumpTest(DumpTestCase):
                 self.assertEqual(leasekit.retention().max_events == 5000, self.release != "0.20.0")
 
     def test_tools_replay_their_refusals_and_results(self):
-        for subtest in self.each_dump("0.21.0", "0.22.0", "0.27.0"):
+        for subtest in self.each_dump("0.21.0", "0.22.0", "0.27.0", "0.28.0"):
             with subtest:
                 self.assertEqual(self.finish(old_programs.call_tool, "tools"), [])
                 self.assertEqual(leasekit.result("tool"), ["no", "sent"])
@@ -141,7 +153,7 @@ class DumpTest(DumpTestCase):
                     self.assertEqual(leasekit.result("typed"), ["no", "Letter(lines=['sent'])"])
 
     def test_tools_still_compare_their_arguments(self):
-        for subtest in self.each_dump("0.21.0", "0.27.0"):
+        for subtest in self.each_dump("0.21.0", "0.27.0", "0.28.0"):
             with subtest:
                 leasekit.retry("tool")
                 leasekit.work(lambda held: old_programs.call_tool(held, ["other"]), queue="tools")
@@ -155,7 +167,7 @@ class DumpTest(DumpTestCase):
             held.require_replay(wait=0)
             old_programs.take_path(held, ["mail", "voucher"])
 
-        for subtest in self.each_dump("0.23.0", "0.27.0"):
+        for subtest in self.each_dump("0.23.0", "0.27.0", "0.28.0"):
             with subtest:
                 leasekit.retry("marked")
                 self.assertEqual(leasekit.work(take_other_path, queue="marks"), ["marked"])
