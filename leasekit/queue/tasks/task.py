@@ -8,7 +8,10 @@ from typing import Any, Concatenate, NamedTuple, Self
 
 from leasekit.backends.handle import Database
 from leasekit.backends.urls import locate_pooled
-from leasekit.holds.held import Held, gate_of
+from leasekit.errors import mark_final
+from leasekit.holds.calls import Phase, enclosing_calls
+from leasekit.holds.effects.replay_rule import OPT_OUT, ReplayRule
+from leasekit.holds.held import Held, enclosing_work, gate_of
 from leasekit.queue import api
 from leasekit.queue.tasks.arguments import TaskSignature
 from leasekit.queue.tasks.database import CurrentDatabase
@@ -100,6 +103,9 @@ class Task[**Arguments, Result]:
             TypeError: The arguments do not fit the signature, or are not JSON. No job is added.
             JobConflict: The name from `using` belongs to a job with another task, queue or
                 arguments.
+            ValueError: A retry would add a second job, because the call has neither a name nor a
+                connection, and is in a job or a hold with `once=True`, outside any effect or tool.
+                `Held.allow_skipping` permits that.
         """
         job = self._new_job(args, kwargs)
         if self._connection is None:
@@ -169,6 +175,8 @@ class Task[**Arguments, Result]:
         arguments = definition.signature.bind(args, kwargs)
         if self._job_name:
             return definition.new_job(self._job_name, arguments, None, self._delay_ms)
+        if self._connection is None:
+            _check_cannot_repeat(definition.name)
         name = generated_names.new_name(definition.name)
         return definition.new_job(name, arguments, Origin.GENERATED, self._delay_ms)
 
@@ -179,6 +187,21 @@ def new_task(definition: Definition, database: CurrentDatabase) -> Task[..., Any
     update_wrapper(task, definition.function, updated=())
     task._definition, task._database = definition, database
     return task
+
+
+def _check_cannot_repeat(task_name: str) -> None:
+    """Refuse to generate a name in code that a retry runs again."""
+    gate = work[-1]._gate if (work := enclosing_work.get()) else None
+    if gate is None or gate.calls.phase is Phase.ENDED:
+        return
+    is_in_step = any(call.calls is gate.calls for call in enclosing_calls.get())
+    rule = gate.states.get(ReplayRule)
+    if not (is_in_step or (rule and rule.allows_skipping)):
+        message = (
+            f"a retry would add a second job of task {task_name!r}; name the job with "
+            f"using(name=...), add it inside held.effect or, if it can safely run twice, {OPT_OUT}"
+        )
+        raise mark_final(ValueError(message))
 
 
 def _add_job(job: NewJob, db: Database) -> None:

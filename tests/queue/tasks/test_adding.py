@@ -9,7 +9,7 @@ import threading
 from contextlib import closing, suppress
 from unittest import mock
 
-from leasekit import JobConflict, add, result, status
+from leasekit import JobConflict, Retry, add, hold, result, status
 from leasekit.queue import api
 from leasekit.tasks import Tasks
 from leasekit.testing import check_replay, reset, run_job
@@ -144,6 +144,36 @@ class AddTest(TaskTestCase):
                 task.using(connection=connection).add("kept")
         self.tasks.work()
         self.assertEqual((self.calls, self.jobs("lock_name")), ([("task", "kept")], [("kept",)]))
+
+    def test_job_cannot_add_one_that_its_retry_would_add_again(self):
+        child = self.define("child")
+        name = self.define("parent", action=lambda held: child.add()).add()
+        with self.assertLogs("leasekit"):
+            self.assertEqual(self.tasks.work(), [name])
+        self.assertEqual(self.calls, ["parent"])
+        self.assertIn("using(name=...)", status(name).jobs[0].reason)
+        with self.assertRaisesRegex(ValueError, "second job"), hold("once", once=True):
+            asyncio.run(child.add_async())
+        self.assertEqual(self.jobs("task"), [("parent",)])
+
+    def test_job_adds_one_with_a_name_in_a_step_or_on_purpose(self):
+        child = self.define("child")
+
+        def add_children(held):
+            child.using(name="named").add("named")
+            held.effect("add", lambda key: child.add("in a step"))
+            if held.epoch == first_epoch.setdefault(held.name, held.epoch):
+                raise Retry(after=0)
+
+        first_epoch = {}
+        self.define("parent", action=add_children).add()
+        self.define("skipper", action=lambda held: held.allow_skipping() or child.add("any")).add()
+        with hold("recurring"):
+            child.add("in a hold")
+        self.assertEqual(self.tasks.work(), [])
+        keys = [call[1] for call in self.calls if call[0] == "child"]
+        self.assertCountEqual(keys, ["named", "in a step", "any", "in a hold"])
+        self.assertEqual(self.calls.count("parent"), 2)
 
     def test_add_async_leaves_the_event_loop_free(self):
         def add_jobs(*arguments, original=api.add_jobs):

@@ -194,7 +194,7 @@ class LockTest(TaskTestCase):
     def test_holder_that_has_lost_its_lock_can_neither_write_nor_complete(self):
         rivals = Tasks()
         rival = self.define("rival", rivals, lock="lock")
-        events = self.check_stalled_holder(lambda: (rival.add(), rivals.work()))
+        events = self.check_stalled_holder(lambda: (rival.using(name="rival").add(), rivals.work()))
         self.assertEqual(self.calls, ["stalled", "rival", True, "stalled"])
         self.assertEqual(events[-3:], ["rejected", "taken_over", "succeeded"])
         self.assertEqual(self.jobs("attempts"), [(2,), (1,)])
