@@ -208,7 +208,7 @@ class LockTest(TaskTestCase):
     def test_worker_does_not_take_a_lock_from_its_own_job(self):
         def stall(held):
             self.expire_leases()
-            self.define("rival", Tasks(), lock="lock").add()
+            self.define("rival", Tasks(), lock="lock").using(name="rival").add()
             self.wait_until(lambda: self.jobs("lane")[1] != ("tasks",) or "rival" in self.calls)
 
         self.define("stalled", action=stall, lock="lock").add()
