@@ -2,12 +2,12 @@
 # ruff: noqa: RUF001 - the page uses typographic apostrophes
 
 import random
+from pathlib import Path
 
 from experiment.web.build import configs_by_name
 from tests.experiment.browser.base import (
     PHONE,
     RESULTS,
-    ROOT,
     BrowserTestCase,
     all_in_viewport,
     fragment_param,
@@ -20,7 +20,7 @@ from tests.experiment.browser.base import (
 from tests.experiment.browser.walks import Walk, find_mismatch
 
 WALK_COUNT = 1000
-WALK_SCRIPT = (ROOT / "tests" / "browser" / "walk.js").read_text(encoding="utf-8").rstrip(";\n")
+WALK_SCRIPT = Path(__file__).with_name("walk.js").read_text(encoding="utf-8").rstrip(";\n")
 # Return the labels of the enabled move buttons that are clipped or covered.
 FIND_OBSCURED_BUTTONS = """() => [...document.querySelectorAll("[data-move][aria-disabled=false]")]
     .filter((button) => {
