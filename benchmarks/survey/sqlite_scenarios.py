@@ -69,10 +69,15 @@ class _Scenarios:
             del self.names["work"]
 
     def read(self, question: str, harmless: bool) -> None:
-        """A reads the file, B opens and closes it, and A works on."""
+        """A reads the file and its index, B opens and closes it, and A works on.
+
+        Recent versions of SQLite keep the WAL while another process still has a lock on the index.
+        """
         with self.opened(question) as (place, a, b):
             for file in databases(place.shared):
-                (b if harmless else a).say("read file", file)
+                for name in file, f"{file}-shm":
+                    if (place.shared / name).exists():
+                        (b if harmless else a).say("read file", name)
                 b.say("look", file)
             self.step(question, "A", "read the file", "")
             self.step(question, "B", "open the file, close it", "")
