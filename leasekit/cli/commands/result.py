@@ -12,7 +12,8 @@ from leasekit.util.suspension import allow_suspension
 
 DESCRIPTION: Final = """\
 Print the result of a job as one line of JSON: what its command wrote to
-$LEASE_RESULT, or null if it wrote nothing. Does not modify the database."""
+$LEASE_RESULT, or null if it wrote nothing. Does not modify the database,
+except that it migrates an earlier release's queue on SQLite."""
 EPILOG: Final = f"""\
 exit status:
     0  the result was printed
