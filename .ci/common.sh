@@ -80,5 +80,5 @@ find_python() {
     done
     has micromamba || return 0
     [[ $1 != *t ]] || package="python-freethreading=${1%t}"
-    conda_install "$prefix" "$package" && echo "$prefix/bin/python"
+    if conda_install "$prefix" "$package"; then echo "$prefix/bin/python"; fi
 }
