@@ -68,7 +68,7 @@ class OutputPathTest(HoldTestCase):
             for call in partial(hold, "job"), partial(work, print):
                 with (
                     self.subTest(url),
-                    self.assertRaisesRegex(ValueError, "remote-files") as caught,
+                    self.assertRaisesRegex(ValueError, "guides/files") as caught,
                 ):
                     call(output=url)
                 self.assertNotIn("secret", str(caught.exception))
