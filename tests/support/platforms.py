@@ -32,6 +32,7 @@ POSIX_ONLY = {
         holds.test_outage.WaitingCommandTest
         queue.worker.test_queue_outage.SignalTest
         cli.test_effect_command
+        cli.test_effect_replay
         cli.test_run
         cli.test_run_cleanup
         cli.test_run_signals
