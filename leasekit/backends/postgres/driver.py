@@ -129,15 +129,16 @@ class Connection(psycopg.Connection[TupleRow]):
     limit = math.inf
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        self._pid = os.getpid()
         self._selectors: dict[int, selectors.BaseSelector] = {}  # by event; they need no closing
         super().__init__(*args, **kwargs)
         self.notifications: deque[psycopg.Notify] = deque(maxlen=1)
         self.add_notify_handler(self.notifications.append)
 
-    def __del__(self, getpid: Callable[[], int] = os.getpid) -> None:  # `os` can be gone at exit
-        if getpid() == self._pid:  # psycopg would warn a forked child to close the connection
-            super().__del__()
+    def __del__(self, *_: object) -> None:
+        """Omit psycopg's warning, because this can run before the finalizer that would close it.
+
+        Freeing the connection closes it, except in a forked child.
+        """
 
     def wait[Result](self, gen: Generator[Any, Any, Result], *args: Any, **kwargs: Any) -> Result:
         """Run a psycopg operation, unless it stalls for `limit` seconds. Called by psycopg.
