@@ -14,7 +14,7 @@ from leases import suppress_errors
 PRUNING_INTERVAL: Final = sql.PAGE_SIZE // 2  # events, so that pruning outpaces recording
 NO_HISTORY_WARNING: Final = (
     "history is not recorded in %s: this role cannot create or write the table leases_event; "
-    "see docs/operations/monitoring.md"
+    "see docs/guides/postgresql.md"
 )
 _COLUMNS: Final = "recorded_at", "name", "epoch", "worker", "kind", "detail"
 
