@@ -1,6 +1,7 @@
 """Define tasks, and add their jobs."""
 
 import asyncio
+import contextvars
 import os
 import sqlite3
 import subprocess
@@ -162,10 +163,9 @@ class AddTest(TaskTestCase):
         def add_children(held):
             child.using(name="named").add("named")
             held.effect("add", lambda key: child.add("in a step"))
-            if held.epoch == first_epoch.setdefault(held.name, held.epoch):
+            if self.calls.count("parent") == 1:
                 raise Retry(after=0)
 
-        first_epoch = {}
         self.define("parent", action=add_children).add()
         self.define("skipper", action=lambda held: held.allow_skipping() or child.add("any")).add()
         with hold("recurring"):
@@ -174,6 +174,20 @@ class AddTest(TaskTestCase):
         keys = [call[1] for call in self.calls if call[0] == "child"]
         self.assertCountEqual(keys, ["named", "in a step", "any", "in a hold"])
         self.assertEqual(self.calls.count("parent"), 2)
+
+    def test_context_that_outlives_its_work_adds_a_job(self):
+        with hold("once", once=True):
+            context = contextvars.copy_context()
+        context.run(self.define("child").add)
+        self.assertEqual(self.jobs("task"), [("child",)])
+
+    @sqlite_only
+    def test_work_adds_a_job_in_its_own_transaction(self):
+        child = self.define("child")
+        add()
+        with hold("once", once=True), closing(sqlite3.connect(self.db)) as connection, connection:
+            child.using(connection=connection).add()
+        self.assertEqual(self.jobs("task"), [("child",)])
 
     def test_add_async_leaves_the_event_loop_free(self):
         def add_jobs(*arguments, original=api.add_jobs):
