@@ -1,6 +1,5 @@
 """Measure what the history costs a worker, and whether a large history slows down a lookup."""
 
-import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -21,7 +20,7 @@ from leasekit import history, retention
 from leasekit.records.events.reader import Event
 from leasekit.records.events.sql import INSERT_EVENT, PAGE_SIZE
 
-WORKERS: Final = {1: "One job at a time", CONCURRENCY: f"{CONCURRENCY} threads"}
+WORKERS: Final = {1: "one job at a time", CONCURRENCY: f"{CONCURRENCY} threads"}
 # The slower cases run a fraction of the jobs, so that all runs take a similar time.
 JOB_DIVISORS: Final = {("SQLite", 1): 2, ("PostgreSQL", 1): 8, ("PostgreSQL", CONCURRENCY): 2}
 MIN_JOBS: Final = 2  # the first and the last handler must differ
@@ -85,17 +84,14 @@ class HistoryCase(NamedTuple):
 
 def measure_history(settings: QueueSettings) -> None:
     """Compare the throughput with and without history, on each backend."""
-    rows = []
     for backend, open_databases in BACKENDS.items():
         with skip_if_unavailable(f"history on {backend}"), open_databases() as new_database:
             cases = _create_cases(new_database, settings)
             for concurrency, workers in WORKERS.items():
                 divisor = JOB_DIVISORS.get((backend, concurrency), 1)
                 jobs = max(settings.throughput_jobs // divisor, MIN_JOBS)
-                print(f"history: throughput on {backend}, {workers.lower()}, {jobs:,} jobs per run")
-                cells = _compare_cases(cases, jobs, concurrency, settings.history_rounds)
-                rows.append([backend, workers, *cells])
-    _print_table(["Database", "Workers", "Growing", "At the limit"], rows)
+                print(f"history: throughput on {backend}, {workers}, {jobs:,} jobs per run")
+                _compare_cases(cases, jobs, concurrency, settings.history_rounds)
 
 
 def _create_cases(new_database: DatabaseFactory, settings: QueueSettings) -> dict[str, HistoryCase]:
@@ -114,18 +110,14 @@ def _create_cases(new_database: DatabaseFactory, settings: QueueSettings) -> dic
 
 def _compare_cases(
     cases: Mapping[str, HistoryCase], jobs: int, concurrency: int, rounds: int
-) -> list[str]:
-    """Print each throughput relative to the baseline, and return the cells of a table row."""
+) -> None:
+    """Print each throughput relative to the baseline."""
     candidates = {
         label: partial(_measure_rate, case, jobs, concurrency) for label, case in cases.items()
     }
     rates = alternate(candidates, rounds)
-    cells = []
     for label in (GROWING, FULL):
-        values = ratios(rates[label], rates[BASELINE])
-        print_result(f"{label} / {BASELINE}", values)
-        cells.append(_format_ratio(values))
-    return cells
+        print_result(f"{label} / {BASELINE}", ratios(rates[label], rates[BASELINE]))
 
 
 def _measure_rate(case: HistoryCase, jobs: int, concurrency: int) -> float:
@@ -156,7 +148,6 @@ def _measure_rate(case: HistoryCase, jobs: int, concurrency: int) -> float:
 def measure_log(settings: QueueSettings) -> None:
     """Compare looking up one name in a large history and in a small one, on each backend."""
     lookups = {"leases log NAME": _time_command, "leasekit.history(NAME)": _time_function}
-    rows, size_rows = [], []
     for backend, open_databases in BACKENDS.items():
         with skip_if_unavailable(f"log on {backend}"), open_databases() as new_database:
             databases = {}
@@ -166,19 +157,14 @@ def measure_log(settings: QueueSettings) -> None:
                 bytes_per_event = _fill(database, size) / size  # the large history comes last
             for lookup, time_lookup in lookups.items():
                 print(f"log: {lookup} for {len(LOOKUP_EVENTS)} events, on {backend}")
-                cells = _compare_sizes(time_lookup, databases, settings.history_rounds)
-                rows.append([backend, f"`{lookup}`", *cells])
+                _compare_sizes(time_lookup, databases, settings.history_rounds)
             print(f"log: {bytes_per_event:.0f} bytes per event with indexes, on {backend}")
-            size_rows.append([backend, f"{bytes_per_event:.0f}"])
-    sizes = [f"{size:,} events" for size in settings.history_sizes]
-    _print_table(["Database", "Lookup", *sizes, "Ratio"], rows)
-    _print_table(["Database", "Bytes per event"], size_rows)
 
 
 def _compare_sizes(
     time_lookup: Callable[[Database], float], databases: Mapping[int, Database], rounds: int
-) -> list[str]:
-    """Print a lookup's time for each size and their ratio, and return the cells of a table row."""
+) -> None:
+    """Print a lookup's time for each size, and their ratio."""
     candidates = {
         f"time with {size:,} events": partial(time_lookup, database)
         for size, database in databases.items()
@@ -188,10 +174,7 @@ def _compare_sizes(
     for label, values in times.items():
         print_result(label, values, "ms")
     small, large = times.values()
-    slowdowns = ratios(large, small)
-    print_result("time, ratio", slowdowns)
-    medians = [f"{statistics.median(values):.2f} ms" for values in (small, large)]
-    return [*medians, _format_ratio(slowdowns)]
+    print_result("time, ratio", ratios(large, small))
 
 
 def _time_command(database: Database) -> float:
@@ -232,14 +215,3 @@ def _fill(database: Database, size: int) -> int:
     if count != size:
         raise SystemExit(f"expected {size} events to be stored, found {count}")
     return database.size_in_bytes() - bytes_before
-
-
-def _format_ratio(values: Sequence[float]) -> str:
-    median = statistics.median(values)
-    return f"{median:.2f}\N{MULTIPLICATION SIGN} ({min(values):.2f} to {max(values):.2f})"
-
-
-def _print_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    """Print a Markdown table for benchmarks/README.md."""
-    lines = [f"| {' | '.join(cells)} |" for cells in (header, ["---"] * len(header), *rows)]
-    print("", *lines, "", sep="\n", flush=True)

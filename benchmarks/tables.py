@@ -96,7 +96,7 @@ def render_machine(results: Results) -> str:
     ]
     return (
         f"The run used Python {about['python']} and SQLite {about['sqlite']} on {about['system']} "
-        f"with {about['cores']} cores, and took {about['minutes']} minutes.\n\n"
+        f"with {about['cores']} cores.\n\n"
         f"{disk_table(results, ['Storage'], rows)}"
     )
 
@@ -120,68 +120,23 @@ def render_peers(results: Results) -> str:
 
 
 def render_contention(results: Results) -> str:
-    """Tabulate throughput and worst latency for both waiting strategies."""
-    disks = per_disk(results, "contention")
-    rows = [
-        [
-            workload,
-            metric,
-            strategy,
-            *(format_value(disk[f"{workload_key}, {strategy_key}"][key]) + unit for disk in disks),
-        ]
-        for workload_key, workload in WORKLOADS.items()
-        for metric, key, unit in (
-            ("cycles (higher is better)", "cycles a second", "/s"),
-            ("leases granted (higher is better)", "granted a second", "/s"),
-            ("slowest call (lower is better)", "worst ms", " ms"),
-        )
-        for strategy_key, strategy in STRATEGIES.items()
-    ]
-    return disk_table(results, ["Resources", "Metric", "Waiting strategy"], rows)
-
-
-def render_fairness(results: Results) -> str:
-    """Tabulate the ratio of the highest cycle count per process to the lowest."""
-    disks = per_disk(results, "contention")
-    key = "most over fewest cycles"
-    rows = [
-        [
-            workload,
-            strategy,
-            *(format_value(disk[f"{workload_key}, {strategy_key}"][key]) + TIMES for disk in disks),
-        ]
-        for workload_key, workload in WORKLOADS.items()
-        for strategy_key, strategy in STRATEGIES.items()
-    ]
-    return disk_table(results, ["Resources", "Waiting strategy"], rows)
-
-
-def render_heartbeat(results: Results) -> str:
-    """Tabulate the number of late renewals."""
-    disks = per_disk(results, "contention")
-    rows = [
-        [strategy, *(f"{disk[f'heartbeat, {strategy_key}']['late']} late" for disk in disks)]
-        for strategy_key, strategy in STRATEGIES.items()
-    ]
-    return disk_table(results, ["Waiting strategy"], rows)
-
-
-def render_growth(results: Results) -> str:
-    """Tabulate call times in the largest table relative to the smallest."""
-    smallest, largest = results["sizes"]
-    disks = per_disk(results, "growth")
-    rows = [
-        [
-            name,
-            value_size,
-            *(format_ratio(disk, f"{value_size}, {name} at {largest}") for disk in disks),
-        ]
-        for value_size in ("a few bytes", "3 KB")
-        for name in ("claim", "renew", "write")
-    ]
+    """Tabulate throughput, worst latency and fairness on a real disk, and count late renewals."""
+    runs = results["disks"]["disk"]["contention"]
+    columns = {
+        "Leases granted": ("granted a second", "/s"),
+        "Slowest call": ("worst ms", " ms"),
+        "Busiest process to least busy": ("most over fewest cycles", TIMES),
+    }
+    rows = []
+    for workload_key, workload in WORKLOADS.items():
+        for strategy_key, strategy in STRATEGIES.items():
+            run = runs[f"{workload_key}, {strategy_key}"]
+            cells = (format_value(run[key]) + unit for key, unit in columns.values())
+            rows.append([workload, strategy, *cells])
+    ours, theirs = (runs[f"heartbeat, {key}"]["late"] for key in STRATEGIES)
     return (
-        f"Each value is the time of a call with {largest:,} resources divided by its time with "
-        f"{smallest:,}.\n\n{disk_table(results, ['Call', 'Size of sink values'], rows)}"
+        f"{markdown_table(['Resources', 'Waiting strategy', *columns], rows)}\n\n"
+        f"Late renewals: {ours} with `leases.py`, and {theirs} with the busy handler."
     )
 
 
@@ -195,15 +150,6 @@ def render_startup(results: Results) -> str:
     )
 
 
-def render_size(results: Results) -> str:
-    """Tabulate the storage overhead per row, which is the same on all disks."""
-    overheads = results["bytes a row"].items()
-    rows = [
-        [*title.split(", "), f"{format_value(overhead)} bytes"] for title, overhead in overheads
-    ]
-    return markdown_table(["Table", "Value size", "Overhead per row"], rows)
-
-
 RENDERERS: Final[dict[str, dict[str, Callable[[Results], str]]]] = {
     "README.md": {"speed": render_speed},
     "benchmarks/README.md": {
@@ -211,10 +157,6 @@ RENDERERS: Final[dict[str, dict[str, Callable[[Results], str]]]] = {
         "calls": render_calls,
         "peers": render_peers,
         "contention": render_contention,
-        "fairness": render_fairness,
-        "heartbeat": render_heartbeat,
-        "growth": render_growth,
         "import": render_startup,
-        "size": render_size,
     },
 }
