@@ -8,7 +8,7 @@ from unittest import mock
 
 import psycopg
 
-from leasekit import add, connect, hold, sql, work
+from leasekit import add, connect, hold, sql, status, work
 from leasekit.backends.postgres import announcements
 from leasekit.backends.postgres.connection import ConnectionManager
 from leasekit.backends.urls import locate
@@ -61,7 +61,8 @@ class PostgresTest(PostgresMixin, test_announcements.AnnouncementTest):
             seen.append(len(list_channels()))
             if len(seen) > 1:
                 raise InterruptedError
-            add("job", delay=0.001)
+            add("job", delay=0.05)  # so that it is not announced
+            self.wait_until(lambda: not status("job").jobs[0].seconds)
 
         seen = []
         with hold("keeps the connection open"), mock.patch.object(Worker, "_wait", wait):
