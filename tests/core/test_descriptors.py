@@ -4,6 +4,7 @@ import errno
 import gc
 import os
 import sqlite3
+import warnings
 from contextlib import closing
 from unittest import mock
 
@@ -77,8 +78,10 @@ print(sum(os.write(fd, b"x") for fd in reused))""")
     def test_a_table_in_a_reference_cycle_is_unpinned_when_it_is_collected(self):
         table = LeaseTable(self.path)
         table.cycle = table
-        del table
-        gc.collect()
+        # Free-threaded Python can finalize the unclosed connection first, and sqlite3 then warns.
+        with warnings.catch_warnings(action="ignore", category=ResourceWarning):
+            del table
+            gc.collect()
         self.assertFalse(self.has_wal())
 
     @slow
