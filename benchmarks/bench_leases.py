@@ -106,7 +106,6 @@ def main() -> int:
 def run_benchmarks(quick: bool) -> Results:
     """Run all benchmarks, printing each result as soon as it is available."""
     settings = QUICK if quick else FULL
-    started = time.monotonic()
     machine = describe_machine()
     print_section("machine", machine)
     disks = {}
@@ -118,7 +117,6 @@ def run_benchmarks(quick: bool) -> Results:
     print_section("storage overhead in bytes per row, by table and value size", bytes_per_row)
     startup = measure_startup(settings)
     print_section("process startup time (lower is better)", startup)
-    machine["minutes"] = round((time.monotonic() - started) / 60)
     return {
         "quick": quick,
         "sizes": settings.table_sizes,
