@@ -67,7 +67,7 @@ if TYPE_CHECKING:
     from leasekit.backends.postgres.driver import Refused as Refused
     from leasekit.backends.postgres.driver import Unanswered as Unanswered
     from leasekit.holds.files.edit import HeldCopy, edit
-    from leasekit.holds.held import Held
+    from leasekit.holds.held import Held, current
     from leasekit.holds.hold import hold
     from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry, wake
     from leasekit.queue.details import Details, StepStatus
@@ -119,6 +119,7 @@ __all__ = [
     "add_many",
     "cancel",
     "connect",
+    "current",
     "edit",
     "forget",
     "history",
@@ -135,7 +136,7 @@ __all__ = [
 # These are imported on first use, so that each `leases` command loads only what it needs.
 _LAZY_EXPORTS: Final = {
     "connect": "backends.pool",
-    "Held": "holds.held",
+    **dict.fromkeys(("Held", "current"), "holds.held"),
     "hold": "holds.hold",
     **dict.fromkeys(("edit", "HeldCopy"), "holds.files.edit"),
     **dict.fromkeys(

@@ -5,7 +5,7 @@
     tasks = Tasks(db="jobs.db")
 
     @tasks.task(queue="mail", attempts=3, lock="user/{user_id}")
-    def welcome(held, user_id: int) -> str: ...
+    def welcome(user_id: int) -> str: ...
 
     name = welcome.add(user_id=42)
     tasks.work(forever=True, concurrency=8)

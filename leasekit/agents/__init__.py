@@ -20,50 +20,22 @@ from typing import Any, overload
 from leasekit.agents.tools import wrapper
 from leasekit.holds.calls import ActiveCall
 from leasekit.holds.gate import WriteGate, running_gates
-from leasekit.holds.held import Held, enclosing_work, gate_of
-from leasekit.records.events.logger import get_logger
+from leasekit.holds.held import current, enclosing_work, gate_of, report_missing_work
 lazy from leasekit.agents.models import clients, matching
 
 __all__ = ["async_http_client", "current", "http_client", "tool"]
-
-
-def current() -> Held:
-    """Return the `Held` of the innermost job, or hold with `once=True`, that is running this code.
-
-    Tasks, `asyncio.to_thread` and most frameworks' threads inherit it, but not those of smolagents.
-    With your own thread pool, submit `contextvars.copy_context().run`.
-
-    Returns:
-        What the handler or the block has received.
-
-    Raises:
-        RuntimeError: There is no such job or hold. The error is also logged, because a framework
-            can pass it to its model.
-    """
-    if work := enclosing_work.get():
-        return work[-1]
-    raise _report_missing_work("leasekit.agents.current")
 
 
 def _find_gate(tool: str) -> WriteGate:
     """A framework can call a tool on a thread without the context, and hide its exception."""
     if work := enclosing_work.get():
         return gate_of(work[-1])
-    error = _report_missing_work(f"the tool {tool}")
+    error = report_missing_work(f"the tool {tool}")
     found = filter(None, (each() for each in running_gates.copy().values()))
     gates = [each for each in found if each.pid == os.getpid() and each.client.needs_renewal()]
     if len(gates) == 1:
         ActiveCall(gates[0].calls, tool).decide(error)
     raise error
-
-
-def _report_missing_work(caller: str) -> RuntimeError:
-    error = RuntimeError(
-        f"{caller} was called outside a job or a hold with once=True; on a thread of your own, "
-        "submit contextvars.copy_context().run, and in a test, use leasekit.testing.run_job"
-    )
-    get_logger().error("%s", error)
-    return error
 
 
 @overload

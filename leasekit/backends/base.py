@@ -39,7 +39,7 @@ class Dialect(dict[str, str]):
         {position}                    a function that returns where one text has another, or 0
         {binary_collation}            gives an expression the collation of a `{text}` column
         {tables}                      a relation with the `name` of each existing table
-        {queue_columns}               likewise, of each column of the queue's table
+        {columns}                     likewise, of each column, and its `table_name`
         {can_write}                   whether this role may read, insert into and delete from `name`
         {can_create}                  whether this role may create tables
         {for_update}                  locks the selected rows until the transaction ends
@@ -92,6 +92,8 @@ class BulkChange(NamedTuple):
     # If it adds jobs that are due: their queue, to be announced, and a condition under which a
     # server can save that round trip.
     announcement: tuple[str, str] | None = None
+    # What replaces the insert of one job after a lost reply, with the parameters that it adds.
+    repeated_insert: Query | None = None
 
     def to_single_query(self) -> tuple[str, dict[str, str | int | None]]:
         """Return the only statement, with the parameters for the only name."""

@@ -5,6 +5,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Generator
+from contextvars import ContextVar
 from functools import partial
 from itertools import chain
 from typing import Any, Final
@@ -14,9 +15,12 @@ lazy import queue
 from leasekit.backends.base import Backend
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.retry import is_transient
+from leasekit.util.context import new_variable
 from leasekit.util.threads import are_threads_greenlets
 from leases import raise_if_interrupt
 
+# When a coroutine's call began to wait for the thread that now makes it.
+queued_since: Final[ContextVar[float | None]] = new_variable("queued_since", None)
 _borrowers: Final = set[tuple[int, int]]()  # their process and thread IDs
 
 
@@ -83,39 +87,55 @@ class Lender[Item]:
         return self._permits.setdefault(process, (permits, threading.Lock()))
 
 
-class ConnectionPool(Lender[LazySession]):
-    """Runs calls on `size` connections, in the order of their arrival.
+class LatestOutage:
+    """Spares the callers in a queue from waiting out an outage one after another.
 
-    A caller that has waited for `patience` seconds when another one fails in an outage raises the
-    same error. If each waited out its own timeout, the last caller would wait for all of them.
+    A caller that has waited for `patience` seconds when another one fails raises the same error.
     """
+
+    def __init__(self, patience: float) -> None:
+        self._patience = patience
+        self._failure: tuple[float, Exception] | None = None  # the latest call's, with its time
+
+    def check(self, queued_at: float) -> None:
+        """Raise that error for a caller whose turn has come."""
+        if (failure := self._failure) and failure[0] - queued_at >= self._patience:
+            raise copy.copy(failure[1])
+
+    def note(self, error: Exception | None) -> None:
+        """Take note of how a call has ended."""
+        self._failure = (
+            (time.monotonic(), copy.copy(error)) if error and is_transient(error) else None
+        )
+
+
+class ConnectionPool(Lender[LazySession]):
+    """Runs calls on `size` connections, in the order of their arrival. See also `LatestOutage`."""
 
     def __init__(
         self, backend: Backend, size: int, timeout_seconds: float, patience: float = math.inf
     ) -> None:
         super().__init__(partial(LazySession, backend, timeout_seconds), size)
-        self._patience = patience
-        self._outage: tuple[float, Exception] | None = None  # the latest call's, with its time
+        self._outage = LatestOutage(patience)
         self._taken_out: LazySession | None = None
 
     def run[Result](self, operation: Callable[[LazySession], Result]) -> Result:
         """Call `operation` with a connection. A caller that cannot wait may get an extra one."""
-        loan, queued_at = self.borrow(), time.monotonic()
+        loan, queued_at = self.borrow(), queued_since.get() or time.monotonic()
         try:
             lent = next(loan)
-            if (outage := self._outage) and outage[0] - queued_at >= self._patience:
-                raise copy.copy(outage[1])
+            self._outage.check(queued_at)
             connection = lent[0] if lent else self._create()
             if connection.is_unfinished:  # it is closed, unless another interrupt prevented that
                 connection.close()
             try:
                 connection.is_unfinished = True
                 result = operation(connection)
-                self._outage = None
+                self._outage.note(None)
                 connection.finish()
             except Exception as error:
                 raise_if_interrupt(error)
-                self._outage = (time.monotonic(), copy.copy(error)) if is_transient(error) else None
+                self._outage.note(error)
                 connection.finish()
                 raise
             finally:

@@ -1,4 +1,4 @@
-"""`leases work --tasks`: import an application's tasks."""
+"""The option --tasks: import an application's tasks."""
 
 import os
 import re

@@ -10,29 +10,48 @@ from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.errors import mark_final
 from leasekit.holds.calls import Phase
+from leasekit.holds.gate import WriteGate
 from leasekit.holds.held import enclosing_work
 
 GET_GRANT: Final = "SELECT owner, epoch FROM lease WHERE resource = {name}"
 
+# Those that `leasekit.testing` has put in $LEASES_DB, in place of the program's own.
+temporary_databases: Final = set[str]()
 _same_databases: Final = set[tuple[str, str]]()  # pairs of addresses
 
 
 def check_default_database(db: DatabaseArgument) -> None:
     """Raise ValueError if `db` is omitted in a handler whose worker does not use the default."""
-    gates = (held._gate for held in reversed(enclosing_work.get()) if db is None)
-    gate = next((each for each in gates if each and each.kind == "job"), None)
-    if gate is None or gate.calls.phase is Phase.ENDED:
-        return
-    own, default = gate.session.backend, locate()
-    if not retry_briefly(partial(_is_same, own, default, gate.client.lease.resource)):
+    if db is None and (gate := _find_job()) and not has_lease_of(gate, default := locate()):
+        own = gate.session.backend
         problem = f"{DB_VARIABLE} names {default.address!r}, but the worker uses {own.address!r}"
         raise mark_final(ValueError(f"{problem}; pass db= in the handler"))
 
 
-def _is_same(own: Backend, other: Backend, name: str) -> bool:
-    """A server can have any number of addresses, but only one database has the job's lease."""
+def locate_for_hold(db: DatabaseArgument) -> Backend:
+    """Like `locate`. In a handler, the worker's database stands in for a missing $LEASES_DB."""
+    if db is None and not os.environ.get(DB_VARIABLE) and (gate := _find_job()):
+        return gate.session.backend
+    check_default_database(db)
+    return locate(db)
+
+
+def _find_job() -> WriteGate | None:
+    gates = (held._gate for held in reversed(enclosing_work.get()))
+    gate = next((each for each in gates if each and each.kind == "job"), None)
+    return gate if gate and gate.calls.phase is not Phase.ENDED else None
+
+
+def has_lease_of(gate: WriteGate, other: Backend) -> bool:
+    """Return whether a backend leads to the database in which some work has its lease."""
+    own = gate.session.backend
     if own.address == other.address or (own.address, other.address) in _same_databases:
         return True
+    return retry_briefly(partial(_is_same, own, other, gate.client.lease.resource))
+
+
+def _is_same(own: Backend, other: Backend, name: str) -> bool:
+    """A server can have any number of addresses, but only one database has the job's lease."""
     if own.is_server != other.is_server or not other.exists():
         return False
     if not own.is_server:

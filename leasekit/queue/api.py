@@ -412,9 +412,10 @@ def forget(
     This removes each job with its payload, result and effects and, if the name is done, clears its
     completion and its value in the sink. Output files and the history are not affected. The
     name's epoch and fence stay in the database, so that no epoch is granted twice; a task's job
-    with a generated name needs neither, and is removed whole. The name gets new operation IDs, so
-    the next run repeats the steps of `Held.effect` and `leasekit.sql.record_once`. The names are
-    processed in order, so after an exception the earlier ones remain forgotten.
+    with a generated name needs neither if it has had only one epoch, and is removed whole. The name
+    gets new operation IDs, so the next run repeats the steps of `Held.effect` and
+    `leasekit.sql.record_once`. The names are processed in order, so after an exception the earlier
+    ones remain forgotten.
 
     Args:
         *names: Names that are done, given up or cancelled.

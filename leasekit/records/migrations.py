@@ -6,6 +6,8 @@
     4   Adds `leases_effect`.
     5   Adds the columns `attempt_state`, `reason_kind`, `lock_waits` and `binding`, and the
         columns and tables of tasks.
+    6   Adds a job's parent, its time and its key for `unique`, a lane for the jobs that `keep`
+        removes, the handover of a lock, and the queue of a schedule.
 
 The programs of version 1 check no version. Every later queue therefore has a table `leases_job`
 without their columns, on which each of their statements fails.
@@ -15,7 +17,7 @@ Code that uses the queue first calls `prepare_queue` or `has_queue`, and then re
 
 import re
 import sqlite3
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 from weakref import WeakSet
 lazy import datetime
@@ -26,6 +28,7 @@ from leasekit.backends.base import (
     QUEUE_TABLE,
     Backend,
     Parameters,
+    Query,
     Row,
     RowUpdate,
     Session,
@@ -34,6 +37,7 @@ from leasekit.backends.base import (
     worker_id,
 )
 from leasekit.records import schema
+from leasekit.records.jobs.sql import DONE_LANE
 from leasekit.records.schema import (
     EFFECT_TABLE,
     GENERATION_TABLE,
@@ -55,7 +59,7 @@ SELECT name FROM {{tables}} WHERE name IN (
 )
 """
 GET_VERSION_RANGE: Final = "SELECT min(version), max(version) FROM leases_schema"
-_LIST_COLUMNS: Final = "SELECT name FROM {queue_columns}"
+_LIST_COLUMNS: Final = "SELECT name FROM {columns} WHERE table_name = 'leases_queue'"
 
 # The grants alone would show these tables to a role from which a policy hides the jobs.
 _COPY_ROW_SECURITY: Final = f"""
@@ -78,14 +82,18 @@ AND relname IN (
 )
 """
 _SET_FORCE: Final = "ALTER TABLE {} {} FORCE ROW LEVEL SECURITY"
-# The owner of an uncounted attempt is empty, and the caller may be a hold of that job's name.
+# An uncounted attempt has no owner, and the caller may be a hold of that job's name.
 _FIND_RUNNING_JOB: Final = """
 SELECT name, deadline FROM leases_queue AS job JOIN lease ON resource = name
 WHERE deadline > {now} AND lease.result IS NULL
-AND (job.owner = lease.owner OR job.owner = '' AND lease.owner <> {caller})
+AND (job.owner = lease.owner OR {is_uncounted} AND lease.owner <> {caller})
 ORDER BY deadline DESC LIMIT 1
 """
 
+_DROP_INDEXES: Final = (
+    "DROP INDEX IF EXISTS leases_queue_order",
+    "DROP INDEX IF EXISTS leases_queue_unique",
+)
 _FIRST_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
 _LIST_USERS_INDEXES: Final = """
 SELECT sql FROM sqlite_master
@@ -123,6 +131,26 @@ ORDER BY name LIMIT {count}
 """
 _SET_LOCK_WAITS: Final = """
 UPDATE leases_queue SET reason_kind = 'blocked', lock_waits = {lock_waits} WHERE name = {name}
+"""
+
+# Up to version 5, a job has no time of its own, and a schedule has no queue. Such a schedule keeps
+# the empty one; see `leasekit.records.tasks.schedules`.
+_SET_TIMES_AND_LANES: Final = (
+    "UPDATE leases_queue SET added_at = ready_at WHERE state <> 'done'",
+    f"""
+UPDATE leases_queue SET lane = '{DONE_LANE}' || task WHERE state = 'done' AND origin IS NOT NULL
+""",
+)
+_OLD_SCHEDULE_COLUMNS: Final = "task, last_time, job, versions"
+_CHANGE_SCHEDULE_KEY_ON_SQLITE: Final = (  # which cannot change a primary key
+    f"CREATE TABLE leases_old_schedule AS SELECT {_OLD_SCHEDULE_COLUMNS} FROM leases_schedule",
+    "DROP TABLE leases_schedule",
+    schema.CREATE_SCHEDULE,
+    f"INSERT INTO leases_schedule ({_OLD_SCHEDULE_COLUMNS}) SELECT * FROM leases_old_schedule",
+    "DROP TABLE leases_old_schedule",
+)
+_CHANGE_SCHEDULE_KEY_ON_POSTGRES: Final = f"""
+ALTER TABLE leases_schedule DROP CONSTRAINT leases_schedule_pkey, ADD {schema.SCHEDULE_KEY}
 """
 
 # In version 4, a space and the binding follow the ID in `call_id`; see `convert_step`.
@@ -229,7 +257,8 @@ def version_of(tables: Collection[str], select: Callable[[str], list[Row]]) -> i
     if EFFECT_TABLE not in tables:
         return 3 if GENERATION_TABLE in tables else 2
     if recorded is None:  # `leases salvage` can lose the row
-        return 5 if ("lock_waits",) in select(_LIST_COLUMNS) else 4
+        columns = {name for (name,) in select(_LIST_COLUMNS)}
+        return 6 if "added_at" in columns else 5 if "lock_waits" in columns else 4
     return max(int(recorded), 4)
 
 
@@ -260,12 +289,14 @@ def migrate(session: Session) -> int:
             transaction.change_schema(_SET_FORCE.format(each, "NO") for each in forced)
             _refuse_running_job(transaction, version, is_server=is_server)
             _add_job_columns(transaction, version, is_server=is_server)
-            transaction.change_schema(["DROP INDEX IF EXISTS leases_queue_order"])
+            transaction.change_schema(_DROP_INDEXES)
             if version < 5:
                 _convert_jobs(transaction)
             if version == 4:
                 _convert_steps(transaction)
-        transaction.change_schema([schema.CREATE_ORDER_INDEX])
+            transaction.change_schema(_SET_TIMES_AND_LANES)
+            _extend_other_tables(transaction, tables, is_server=is_server)
+        transaction.change_schema(schema.CREATE_QUEUE_INDEXES)
         _create_other_tables(transaction, tables, is_server=is_server)
         if version == 1:  # the table of jobs has a new name
             forced = [each.replace(OLD_QUEUE_TABLE, QUEUE_TABLE) for each in forced]
@@ -301,8 +332,9 @@ def _refuse_running_job(transaction: Transaction, version: int, *, is_server: bo
     """Lock the jobs against claims, and raise LeasesError if one of them has an unexpired lease."""
     if is_server:
         transaction.change_schema(for_version(each, version) for each in _LOCK_ON_POSTGRES)
-    query = for_version(_FIND_RUNNING_JOB, version), {"caller": worker_id()}
-    for name, deadline in transaction.select(query, 0):
+    is_uncounted = "job.owner = ''" if version < 5 else "attempt_state = 'uncounted'"
+    template = for_version(_FIND_RUNNING_JOB, version).replace("{is_uncounted}", is_uncounted)
+    for name, deadline in transaction.select((template, {"caller": worker_id()}), 0):
         expiry = datetime.datetime.fromtimestamp(min(deadline // 1000, _LAST_SECOND), datetime.UTC)
         raise LeasesError(
             f"cannot migrate the queue from schema version {version} while job {name!r} has a "
@@ -322,12 +354,33 @@ def _add_job_columns(transaction: Transaction, version: int, *, is_server: bool)
         ]
         templates = (each.replace("{", "{{").replace("}", "}}") for each in indexes)
         transaction.change_schema([*_MOVE_JOBS_ON_SQLITE, *templates])
-    existing = {name for (name,) in transaction.select((_LIST_COLUMNS, {}), 0)}
+    _add_columns(transaction, QUEUE_TABLE, schema.QUEUE_COLUMNS)
+
+
+def _add_columns(transaction: Transaction, table: str, columns: Mapping[str, str]) -> None:
+    """Add those that the table lacks."""
+    query: Query = _LIST_COLUMNS.replace(QUEUE_TABLE, table), {}
+    existing = {name for (name,) in transaction.select(query, 0)}
     transaction.change_schema(
-        f"ALTER TABLE leases_queue ADD {name} {definition}"
-        for name, definition in schema.QUEUE_COLUMNS.items()
+        f"ALTER TABLE {table} ADD {name} {definition}"
+        for name, definition in columns.items()
         if name not in existing
     )
+
+
+def _extend_other_tables(
+    transaction: Transaction, tables: Collection[str], *, is_server: bool
+) -> None:
+    if GENERATION_TABLE in tables:
+        _add_columns(transaction, "leases_installation", schema.INSTALLATION_COLUMNS)
+    if LOCK_TABLE not in tables:
+        return
+    _add_columns(transaction, LOCK_TABLE, schema.LOCK_COLUMNS)
+    if is_server:
+        _add_columns(transaction, SCHEDULE_TABLE, schema.SCHEDULE_COLUMNS)
+        transaction.change_schema([_CHANGE_SCHEDULE_KEY_ON_POSTGRES])
+    else:
+        transaction.change_schema(_CHANGE_SCHEDULE_KEY_ON_SQLITE)
 
 
 def _convert_jobs(transaction: Transaction) -> None:

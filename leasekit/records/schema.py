@@ -4,11 +4,12 @@ docs/reference/schemas.md explains each column.
 """
 
 import os
+from collections.abc import Mapping
 from typing import Final
 
 from leasekit.errors import SchemaTooNew
 
-VERSION: Final = 5
+VERSION: Final = 6
 VERSION_TABLE: Final = "leases_schema"
 GENERATION_TABLE: Final = "leases_generation"
 EFFECT_TABLE: Final = "leases_effect"
@@ -19,7 +20,7 @@ DEFAULT_QUEUE: Final = "default"
 GET_VERSION: Final = "SELECT max(version) FROM leases_schema"
 SET_VERSION: Final = "DELETE FROM leases_schema", f"INSERT INTO leases_schema VALUES ({VERSION})"
 CREATE_INSTALLATION_ID: Final = """
-INSERT INTO leases_installation VALUES (1, {id}) ON CONFLICT (only_row) DO NOTHING
+INSERT INTO leases_installation (only_row, id) VALUES (1, {id}) ON CONFLICT (only_row) DO NOTHING
 """
 
 # For a list after IN, SQLite would build a temporary index on every update.
@@ -55,19 +56,61 @@ QUEUE_COLUMNS: Final = {
     "task": "{text}",
     "lock_name": "{text}",
     "origin": "{text}",
+    "added_at": "{integer} NOT NULL DEFAULT 0",
+    "unique_key": "{text}",
+    "parent": "{text}",
+    "parent_generation": "{text}",
+    "left_by": "{text}",
+    "earlier_owners": "{text}",
     "result_error": "{text}",
     "result": "{text}",
     "payload": "{text}",
 }
-CREATE_QUEUE: Final = f"""
-CREATE TABLE leases_queue (
-    {",\n    ".join(f"{name} {definition}" for name, definition in QUEUE_COLUMNS.items())}
-)
-"""
-CREATE_ORDER_INDEX: Final = """
+INSTALLATION_COLUMNS: Final = {
+    "only_row": "{integer} PRIMARY KEY CHECK (only_row = 1)",
+    "id": "{text} NOT NULL",
+    "last_removed": "{text} NOT NULL DEFAULT ''",
+}
+LOCK_COLUMNS: Final = {
+    "name": "{text} NOT NULL PRIMARY KEY",
+    "job": "{text} NOT NULL",
+    "epoch": "{integer} NOT NULL",
+    "ttl_ms": "{integer} NOT NULL DEFAULT 0",
+    "kept_until": "{integer} NOT NULL DEFAULT 0",
+    "profile": "{text} NOT NULL DEFAULT ''",
+    "next_profile": "{text}",
+    "patience_ms": "{integer} NOT NULL DEFAULT 0",
+}
+SCHEDULE_COLUMNS: Final = {
+    "queue": "{text} NOT NULL DEFAULT ''",
+    "task": "{text} NOT NULL",
+    "last_time": "{integer} NOT NULL",
+    "skipped_time": "{integer} NOT NULL DEFAULT 0",
+    "named_until": "{integer} NOT NULL DEFAULT 0",
+    "job": "{text}",
+    "versions": "{text} NOT NULL",
+    "created_at": "{integer} NOT NULL DEFAULT 0",
+}
+SCHEDULE_KEY: Final = "PRIMARY KEY (queue, task)"
+
+
+def _create_table(table: str, columns: Mapping[str, str], *constraints: str) -> str:
+    lines = [f"{name} {definition}" for name, definition in columns.items()]
+    return f"CREATE TABLE {table} (\n    {',\n    '.join([*lines, *constraints])}\n)"
+
+
+CREATE_QUEUE: Final = _create_table("leases_queue", QUEUE_COLUMNS)
+CREATE_SCHEDULE: Final = _create_table(SCHEDULE_TABLE, SCHEDULE_COLUMNS, SCHEDULE_KEY)
+CREATE_QUEUE_INDEXES: Final = (
+    """
 CREATE INDEX leases_queue_order
 ON leases_queue (state, queue, lane, due DESC, priority DESC, ready_at, number)
-"""
+""",
+    """
+CREATE INDEX leases_queue_unique ON leases_queue (unique_key)
+WHERE unique_key IS NOT NULL AND due = 0
+""",
+)
 # The statements that create the other objects, by the table that shows whether they exist.
 CREATE_OTHERS: Final = {
     VERSION_TABLE: (
@@ -75,12 +118,7 @@ CREATE_OTHERS: Final = {
         "CREATE TABLE leases_schema (version {integer} PRIMARY KEY)",
     ),
     GENERATION_TABLE: (
-        """
-CREATE TABLE leases_installation (
-    only_row {integer} PRIMARY KEY CHECK (only_row = 1),
-    id {text} NOT NULL
-)
-""",
+        _create_table("leases_installation", INSTALLATION_COLUMNS),
         """
 CREATE TABLE leases_generation (name {text} NOT NULL PRIMARY KEY, generation {text} NOT NULL)
 """,
@@ -109,23 +147,7 @@ CREATE TABLE leases_effect (
 """,
         "CREATE INDEX leases_effect_open ON leases_effect (name) WHERE state = 'open'",
     ),
-    LOCK_TABLE: (
-        """
-CREATE TABLE leases_lock (
-    name {text} NOT NULL PRIMARY KEY,
-    job {text} NOT NULL,
-    epoch {integer} NOT NULL
-)
-""",
-        """
-CREATE TABLE leases_schedule (
-    task {text} NOT NULL PRIMARY KEY,
-    last_time {integer} NOT NULL,
-    job {text},
-    versions {text} NOT NULL
-)
-""",
-    ),
+    LOCK_TABLE: (_create_table(LOCK_TABLE, LOCK_COLUMNS), CREATE_SCHEDULE),
 }
 
 

@@ -1,33 +1,40 @@
 """Add jobs in the application's transaction, with the statements that `leasekit.add` uses."""
 
+import os
 import re
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final
 from weakref import WeakValueDictionary
 lazy import asyncio
 
-from leasekit.backends.base import QUEUE_TABLE, Dialect, Parameters, Row, clock
+from leasekit.backends.base import QUEUE_TABLE, Backend, Dialect, Parameters, Row, clock
 from leasekit.backends.postgres import insert_order
-from leasekit.backends.postgres.replication import HAS_STANDBYS, WRITE_TO_LOG
-from leasekit.backends.retry import ConflictLimit
+from leasekit.backends.postgres.replication import DATABASE_IDENTITY, HAS_STANDBYS, WRITE_TO_LOG
+from leasekit.backends.retry import ConflictLimit, retry_briefly
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.new_jobs import JobOptions, refuse_conflicts
 from leasekit.records.migrations import describe_old_version
-from leasekit.records.schema import LOCK_TABLE, VERSION, check_version
+from leasekit.records.schema import VERSION, check_version
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
 
 MAX_PIECE_NAMES: Final = 500  # each is a parameter, of which a statement can have only so many
 SAVEPOINT: Final = "leases_add"
-# A queue without the table of locks must be migrated, so it counts as missing.
-LOCK_SQLITE: Final = f"DELETE FROM main.{LOCK_TABLE} WHERE 0"
+# A queue without the newest column must be migrated, so it counts as missing.
+NEWEST_COLUMN: Final = "added_at"
+LOCK_SQLITE: Final = f"DELETE FROM main.{QUEUE_TABLE} WHERE number IS NULL AND {NEWEST_COLUMN}"
+GET_FILE: Final = "SELECT file FROM pragma_database_list WHERE name = 'main'"
+# One more row, without a schema, names the database even if it has no queue.
 LIST_SCHEMAS: Final = f"""
-SELECT CAST(nspname AS text), pg_table_is_visible(queue.oid)
+SELECT {DATABASE_IDENTITY}, '', FALSE
+UNION ALL
+SELECT {DATABASE_IDENTITY}, CAST(nspname AS text), pg_table_is_visible(queue.oid)
 FROM pg_catalog.pg_class AS queue
 JOIN pg_catalog.pg_namespace AS schema ON schema.oid = relnamespace
 WHERE relname = '{QUEUE_TABLE}' AND EXISTS (
-    SELECT FROM pg_catalog.pg_class WHERE relname = '{LOCK_TABLE}' AND relnamespace = schema.oid
+    SELECT FROM pg_catalog.pg_attribute WHERE attrelid = queue.oid AND attname = '{NEWEST_COLUMN}'
 )
 """
 SERVER_NOW: Final = "CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)"
@@ -41,23 +48,31 @@ _turns: Final[WeakValueDictionary[int, asyncio.Lock]] = WeakValueDictionary()  #
 
 
 async def add_in_turn(
-    adapter: Adapter, names: Sequence[str], options: JobOptions, schema: str | None
+    adapter: Adapter,
+    names: Sequence[str],
+    options: JobOptions,
+    schema: str | None,
+    own: Backend | None = None,
 ) -> int:
     """Like `add`, under asyncio. One call's rollback to its savepoint would undo another's jobs."""
     async with _turns.setdefault(id(adapter.target), asyncio.Lock()):
-        return await add(adapter, names, options, schema)
+        return await add(adapter, names, options, schema, own)
 
 
 async def add(
-    adapter: Adapter, names: Sequence[str], options: JobOptions, schema: str | None
+    adapter: Adapter,
+    names: Sequence[str],
+    options: JobOptions,
+    schema: str | None,
+    own: Backend | None = None,
 ) -> int:
-    """Implement `leasekit.sql.add`."""
+    """Implement `leasekit.sql.add`. For a task, the connection must lead to its `own` database."""
     if schema is not None:
         check_name("schema", schema)
     if adapter.engine == "postgresql":
-        prefix = await _find_server_queue(adapter, schema)
+        prefix = await _find_server_queue(adapter, schema, own)
     elif schema is None:
-        prefix = await _lock_sqlite_queue(adapter)
+        prefix = await _lock_sqlite_queue(adapter, own)
     else:
         raise ValueError("schema applies only to PostgreSQL")
     if not (await adapter.describe_connection()).is_in_transaction:
@@ -164,7 +179,7 @@ async def _add_piece(
             return count
 
 
-async def _lock_sqlite_queue(adapter: Adapter) -> str:
+async def _lock_sqlite_queue(adapter: Adapter, own: Backend | None) -> str:
     """Take the write lock, and return the prefix of the queue's tables.
 
     The first statement must write. `sqlite3` begins a transaction only for a write, and after a
@@ -173,17 +188,55 @@ async def _lock_sqlite_queue(adapter: Adapter) -> str:
     try:
         await adapter.execute(LOCK_SQLITE, {})
     except Exception as error:  # each driver has its own classes
-        if "no such table" not in str(error):
+        if not re.search("no such (table|column)", str(error)):
             raise
+        await _check_file(adapter, own)  # first, or the advice would create a queue without workers
         raise ValueError(
             f"the connection's database file has no job queue of this release; {ADVICE}"
         ) from None
+    await _check_file(adapter, own)
     return "main."  # the commit is not atomic across attached files
 
 
-async def _find_server_queue(adapter: Adapter, schema: str | None) -> str:
+async def _check_file(adapter: Adapter, own: Backend | None) -> None:
+    if own is None:
+        return
+    ((file,),) = await adapter.execute(GET_FILE, {})
+    paths = file, own.address
+    if own.is_server or not (all(map(os.path.exists, paths)) and os.path.samefile(*paths)):
+        raise _other_database_error(own)
+
+
+async def _check_server(adapter: Adapter, own: Backend, database: str, schema: str | None) -> None:
+    """Ask the task's database where it is, unless its latest transaction has shown that."""
+
+    def is_same() -> bool:
+        if (location := own.location) is None or location.database != database:
+            return False
+        return schema is None or location.quoted_schema == '"{}"'.format(schema.replace('"', '""'))
+
+    if own.is_server and not is_same():  # which a restart changes
+        look = partial(retry_briefly, partial(own.read, ("SELECT 1", {})))
+        await asyncio.to_thread(look) if adapter.is_async else look()
+    if not is_same():
+        raise _other_database_error(own)
+
+
+def _other_database_error(own: Backend) -> ValueError:
+    return ValueError(
+        f"the connection does not lead to the queue of this task, in {own.address!r}, so no worker "
+        "would run the job; give Tasks the connection's database and schema, or add the job after "
+        "the commit, without the connection"
+    )
+
+
+async def _find_server_queue(adapter: Adapter, schema: str | None, own: Backend | None) -> str:
     """Return the prefix of the queue's tables, without an error that would end the transaction."""
-    is_visible: dict[str, bool] = dict(await adapter.execute(LIST_SCHEMAS, {}))
+    rows = await adapter.execute(LIST_SCHEMAS, {})
+    is_visible: dict[str, bool] = {name: is_so for _, name, is_so in rows if name}
+    if own:
+        chosen = schema or next(filter(is_visible.get, is_visible), None)
+        await _check_server(adapter, own, rows[0][0], chosen)
     if schema is None and any(is_visible.values()):
         return ""
     if schema is not None and schema in is_visible:

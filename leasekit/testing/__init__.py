@@ -23,14 +23,13 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from inspect import iscoroutinefunction
-from typing import Any, Concatenate
+from typing import Any
 
 from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.pool import close_handles
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate
 from leasekit.errors import GiveUp, JobConflict, Retry
-from leasekit.holds.held import Held
 from leasekit.queue.api import add
 from leasekit.queue.results import result
 from leasekit.queue.status import status
@@ -50,7 +49,7 @@ __all__ = ["Summary", "Violation", "check_replay", "explore", "reset", "run_job"
 
 
 def run_job(
-    handler: Callable[Concatenate[Held, ...], object],
+    handler: Callable[..., object],
     *,
     name: str = "job",
     payload: object = None,
@@ -97,9 +96,9 @@ def run_job(
 
 
 def check_replay(
-    handler: Callable[Concatenate[Held, ...], object],
+    handler: Callable[..., object],
     *,
-    then: Callable[Concatenate[Held, ...], object] | None = None,
+    then: Callable[..., object] | None = None,
     name: str = "job",
     payload: object = None,
 ) -> None:
@@ -187,7 +186,7 @@ def reset(db: str | os.PathLike[str] | Database) -> None:
 
 
 def explore(
-    handler: Callable[Concatenate[Held, ...], object],
+    handler: Callable[..., object],
     *,
     name: str = "job",
     payload: object = None,

@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, NamedTuple
 from leasekit.backends.base import clock
 from leasekit.backends.sqlite.backend import connect
 from leasekit.backends.urls import DB_VARIABLE
+from leasekit.holds.default_database import temporary_databases
 from leasekit.queue.api import add
 from leasekit.queue.status import status
 from leasekit.queue.worker.dispatch import Handler
@@ -113,9 +114,11 @@ def private_database(path: str) -> Iterator[None]:
     settings = {DB_VARIABLE: path, "LEASES_ONE_MOUNT": "1"}
     previous = {name: os.environ[name] for name in settings if name in os.environ}
     os.environ.update(settings)
+    temporary_databases.add(path)
     try:
         yield
     finally:
+        temporary_databases.discard(path)
         for name in settings:
             os.environ.pop(name, None)
         os.environ.update(previous)

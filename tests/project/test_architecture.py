@@ -117,5 +117,5 @@ class SourceRulesTest(unittest.TestCase):
         paths = [
             path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
         ]
-        names = "jobs/report_sql", "jobs/sql", "migrations", "schema", "steps/sql", "tasks/sql"
+        names = "jobs/report_sql", "jobs/sql", "migrations", "steps/sql", "tasks/sql"
         self.assertEqual(paths, [PROJECT_ROOT / f"leasekit/records/{name}.py" for name in names])

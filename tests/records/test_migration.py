@@ -174,7 +174,13 @@ class RunningJobTest(SchemaTestCase):
 
     def test_unexpired_lease_of_a_job_prevents_the_migration(self) -> None:
         for number, (self.release, name) in enumerate(
-            [("0.7.0", "dead"), ("0.27.0", "dead"), ("0.27.0", "uncounted")]
+            [
+                ("0.7.0", "dead"),
+                ("0.27.0", "dead"),
+                ("0.27.0", "uncounted"),
+                ("0.28.0", "dead"),
+                ("0.28.0", "uncounted"),
+            ]
         ):
             if number:
                 self.doCleanups()
@@ -264,6 +270,7 @@ class FirstUseTest(SchemaTestCase):
 
     @requires_leasekit_sql
     def test_add_in_a_transaction_is_told_the_command(self) -> None:
+        self.release = "0.28.0"
         self.load_stopped_dump()
         before = self.dump()
         with closing(sqlite3.connect(self.db)) as connection:

@@ -30,6 +30,16 @@ def single_insert(change: BulkChange) -> Query:
     return f"{insert} RETURNING NOT {is_needless}", parameters
 
 
+def to_repeated_insert(change: BulkChange) -> BulkChange:
+    """Return the change to make if the reply to `single_insert` is lost."""
+    if change.repeated_insert is None:
+        return change
+    template, parameters = change.repeated_insert
+    return change._replace(
+        statements=[template], parameters={**change.parameters, **parameters}, check=None
+    )
+
+
 def split_names(change: BulkChange) -> list[slice]:
     """Return the positions of the names in at least one piece."""
     shared_size = sum(len(str(value)) for value in change.parameters.values())

@@ -21,8 +21,9 @@ _NAMES: Final = """(
     ) AS list (name, value, number) LIMIT %(count)s
 ) AS added"""
 _TABLES: Final = "SELECT tablename AS name FROM pg_tables WHERE schemaname = current_schema()"
-_QUEUE_COLUMNS: Final = """
-SELECT attname AS name FROM pg_attribute WHERE attrelid = 'leases_queue'::regclass
+_COLUMNS: Final = """
+SELECT attname AS name, relname AS table_name FROM pg_attribute JOIN pg_class ON oid = attrelid
+WHERE pg_table_is_visible(oid)
 """
 
 DIALECT: Final = Dialect(
@@ -37,7 +38,7 @@ DIALECT: Final = Dialect(
     position="strpos",
     binary_collation='COLLATE "C"',
     tables=f'({_TABLES}) AS "all"',
-    queue_columns=f'({_QUEUE_COLUMNS}) AS "all"',
+    columns=f'({_COLUMNS}) AS "all"',
     can_write=" AND ".join(
         f"has_table_privilege(name::text, '{action}')" for action in ("SELECT", "INSERT", "DELETE")
     ),

@@ -54,7 +54,10 @@ READ_ONLY_MESSAGE: Final = "attempt to write a readonly database"
 JOURNAL_HINT: Final = (
     "; a writer has crashed: to roll back its transaction, run `leases status` with write access"
 )
-
+_COLUMNS: Final = """
+SELECT info.name, tbl_name AS table_name FROM sqlite_master, pragma_table_info(tbl_name) AS info
+WHERE sqlite_master.type = 'table'
+"""
 
 DIALECT: Final = Dialect(
     parameter_format=":{}",  # {now} is a parameter too
@@ -66,7 +69,7 @@ DIALECT: Final = Dialect(
     position="instr",
     binary_collation="",
     tables="sqlite_master",
-    queue_columns="pragma_table_info('leases_queue')",
+    columns=f"({_COLUMNS})",
     can_write="TRUE",
     can_create="TRUE",
     # A write transaction locks the whole database.

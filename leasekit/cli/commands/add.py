@@ -1,7 +1,9 @@
 """`leases add`: add jobs to the queue."""
 
 import os
+import sys
 from collections.abc import Sequence
+from contextlib import redirect_stdout
 from typing import Final
 
 from leasekit.cli.exits import usage_errors
@@ -11,14 +13,21 @@ from leasekit.queue import api
 from leasekit.records.jobs import values
 from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.suspension import allow_suspension
+lazy from leasekit.cli.task_import import import_tasks
+lazy from leasekit.queue.tasks.task import new_task
 
 USAGE: Final = """\
 [--payload JSON|@FILE] [--queue Q] [--delay TIME]
-                  [--priority N] [--db PATH] [-q] [-0 | NAME ...]"""
+                  [--priority N] [--db PATH] [-q] [-0 | NAME ...]
+       leases add --tasks MODULE:NAME [--payload JSON|@FILE] [--delay TIME]
+                  [--priority N] [--db PATH] TASK"""
 DESCRIPTION: Final = """\
 Add jobs to a queue. Names are unique across queues. A job that already exists
 with the same payload and queue is left unchanged, even if it is done, so give
-each run of a recurring job its own name."""
+each run of a recurring job its own name.
+
+With --tasks, add one job of a Python task instead, and print its name. The
+payload is then an object with the function's arguments by name."""
 EPILOG: Final = """\
 exit status:
     0  all names are in the queue
@@ -29,38 +38,64 @@ exit status:
 examples:
   leases add report/2026-12-02 report/2026-12-03
   leases add summary/42 --payload '{"url": "https://example.com"}'
-  find . -name '*.csv' -print0 | leases add -0"""
+  find . -name '*.csv' -print0 | leases add -0
+  leases add --tasks app:tasks welcome --payload '{"user_id": 42}'"""
 
 
 class AddOptions(NameListOptions):
     """The arguments of `leases add`."""
 
     payload: str | None
-    queue: str
+    queue: str | None
     delay: float
-    priority: int
+    priority: int | None
+    tasks: str | None
 
 
 def add(argv: Sequence[str]) -> int:
     """Run `leases add` and return its exit status."""
     options = _parse(argv)
+    if options.tasks is not None:
+        print(_add_task(options.tasks, options))
+        return 0
+    queue = DEFAULT_QUEUE if options.queue is None else options.queue
     with usage_errors():
         payload = _read_payload(options.payload)
         names = options.names or read_names(options)
         if not names:  # an empty list is ordinary here, although `add` refuses it with a payload
             values.encode("payload", payload)
-            return api.add_many({}, queue=options.queue, db=options.db)  # which does not migrate
+            return api.add_many({}, queue=queue, db=options.db)  # which does not migrate
         added = api.add(
             *names,
             payload=payload,
-            queue=options.queue,
+            queue=queue,
             delay=options.delay,
-            priority=options.priority,
+            priority=options.priority or 0,
             db=options.db,
         )
     if added < len(names):
         options.note(f"{len(names) - added} of {len(names)} names were already in the queue")
     return 0
+
+
+def _add_task(reference: str, options: AddOptions) -> str:
+    """Add one job of a task, and return its name."""
+    with usage_errors():
+        arguments = _read_payload(options.payload)
+    with redirect_stdout(sys.stderr):  # scripts read the name from standard output
+        tasks = import_tasks(reference, options.db)
+    with usage_errors():
+        definition = tasks._catalog.tasks.get(name := options.names[0])
+        if definition is None:
+            known = ", ".join(map(repr, sorted(tasks._catalog.tasks))) or "none"
+            raise ValueError(f"{reference} has no task named {name!r}; it has {known}")
+        if not isinstance(arguments, dict | None):
+            raise ValueError("--payload must be a JSON object, with the task's arguments by name")
+        task = new_task(definition, tasks._database)
+        try:
+            return task.using(delay=options.delay, priority=options.priority).add(**arguments or {})
+        except TypeError as error:
+            raise ValueError(error) from None
 
 
 def _parse(argv: Sequence[str]) -> AddOptions:
@@ -75,9 +110,8 @@ def _parse(argv: Sequence[str]) -> AddOptions:
     )
     parser.add_argument(
         "--queue",
-        default=DEFAULT_QUEUE,
         metavar="Q",
-        help="queue to add the jobs to (default: %(default)s)",
+        help=f"queue to add the jobs to (default: {DEFAULT_QUEUE})",
     )
     parser.add_argument(
         "--delay",
@@ -89,11 +123,18 @@ def _parse(argv: Sequence[str]) -> AddOptions:
     parser.add_argument(
         "--priority",
         type=int,
-        default=0,
         metavar="N",
-        help="jobs with a higher priority run first (default: %(default)s)",
+        help="jobs with a higher priority run first (default: 0, or the task's)",
+    )
+    parser.add_argument(
+        "--tasks",
+        metavar="MODULE:NAME",
+        help="add a job of the task TASK of this Tasks object; MODULE can be in the current "
+        "directory",
     )
     options = parse_with_null_option(parser, argv, AddOptions())
+    if options.tasks is not None and (len(options.names) != 1 or options.queue is not None):
+        parser.error("--tasks requires one TASK, which has its own queue")
     if options.payload == "@-" and not options.names:
         parser.error("--payload @- reads standard input, so it requires a NAME")
     return options

@@ -15,7 +15,7 @@ DESCRIPTION: Final = """\
 Remove the records of finished work, so that its names can be used again.
 Output files and the history are not affected. Each name's epoch and fence stay
 in the database, so that no epoch is granted twice. A task's job with a
-generated name needs neither, and is removed whole."""
+generated name needs neither if it has had only one epoch, and is removed whole."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the names were forgotten, or none was old enough

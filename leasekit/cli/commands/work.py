@@ -109,7 +109,7 @@ def _run_tasks(reference: str, options: WorkOptions) -> Worker:
             worker = tasks._new_worker(
                 options.queue, options.concurrency, options.forever, options.grace, options.ttl
             )
-        worker.work(None)
+        worker.work(tasks._around)
     if options.forever:  # nothing else ends it
         raise Interrupted(signal.SIGTERM)
     return worker

@@ -2,47 +2,82 @@
 
 import hashlib
 import inspect
+import json
 import re
 import string
-from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
+from enum import Enum
+from functools import cached_property
 from inspect import Parameter
 from typing import Any, Final
 
-from leases import check_name, check_text
+from leasekit.queue.tasks.annotations import Enums, read_signature, takes_held
+from leasekit.records.jobs import values
+from leases import check_name, check_text, suppress_errors
 
 MAX_LOCK_LENGTH: Final = 200  # characters; an index entry has the lock's name and the queue's
 HOOK_PARAMETERS: Final = "name", "state", "reason", "arguments"
-JSON_ANNOTATION: Final = r"(bool|dict|float|int|list|str|tuple)\b"
 
 
-def _may_take_held(parameter: Parameter) -> bool:
-    """If it were meant for an argument, the others would shift by one place."""
-    is_positional = parameter.kind <= Parameter.POSITIONAL_OR_KEYWORD
-    return is_positional and not re.match(JSON_ANNOTATION, str(parameter.annotation))
+def to_canonical(value: object) -> Any:
+    """Return the one form of equal arguments, whatever their order of keys or their types."""
+    if isinstance(value, Enum):
+        return to_canonical(value.value)
+    if isinstance(value, values.MAPPINGS):
+        return dict(sorted((to_canonical(key), to_canonical(item)) for key, item in value.items()))
+    if isinstance(value, list | tuple):
+        return list(map(to_canonical, value))
+    return int(value) if isinstance(value, float) and value.is_integer() else value
+
+
+def digest(*parts: object) -> str:
+    """Return 32 digits that stand for JSON values. Jobs store them, so they must not change."""
+    return hashlib.sha256(json.dumps(to_canonical(parts)).encode()).hexdigest()[:32]
+
+
+def shorten_lock(lock: str) -> str:
+    """Return the name that a job stores for a lock."""
+    if 0 < len(lock) <= MAX_LOCK_LENGTH:
+        return lock
+    return f"{lock[:MAX_LOCK_LENGTH]}#{hashlib.sha256(lock.encode()).hexdigest()}"
 
 
 class TaskSignature:
-    """The parameters of a task's function after its first, and the template of its lock."""
+    """The parameters of a task's function, apart from any for the `Held`, and its lock's template.
+
+    Attributes:
+        takes_held: Whether the function's first parameter gets the job's `Held`.
+        lock: The template, or None.
+    """
 
     def __init__(self, task: str, function: Callable[..., object], lock: str | None) -> None:
         self._task = task
-        self._lock = lock
-        self.has_lock = lock is not None
-        # An annotation can use a name that only a type checker imports.
-        signature = inspect.signature(function, annotation_format=Format.STRING)
-        parameters = list(signature.parameters.values())
-        if not parameters or not _may_take_held(first := parameters.pop(0)):
-            raise TypeError(f"the first parameter of task {task!r} must take the job's Held")
-        self._held_name = first.name if first.kind is Parameter.POSITIONAL_OR_KEYWORD else None
+        self._function = function
+        self.lock = lock
+        parameters = list(read_signature(function).parameters.values())
+        self.takes_held = bool(parameters) and takes_held(function, parameters[0])
+        self._held_name = None
+        if self.takes_held:
+            first = parameters.pop(0)
+            if first.kind is Parameter.KEYWORD_ONLY:
+                raise TypeError(f"task {task!r} must take the job's Held by position")
+            self._held_name = first.name if first.kind is Parameter.POSITIONAL_OR_KEYWORD else None
         self._signature = inspect.Signature(parameters)
         self._variable_name = ""  # of its `**kwargs`
-        for each in self._signature.parameters.values():
+        for each in parameters:
             if each.kind in (Parameter.POSITIONAL_ONLY, Parameter.VAR_POSITIONAL):
                 raise TypeError(f"task {task!r} cannot have {each}: a job stores arguments by name")
             if each.kind is Parameter.VAR_KEYWORD:
                 self._variable_name = each.name
+        named = [each for each in parameters if each.name != self._variable_name]
+        self._defaults = {each.name: each.default for each in named}
+        self._required = {each.name for each in named if each.default is Parameter.empty}
         self._lock_fields = set[str]() if lock is None else self._parse_lock(lock)
+
+    @cached_property
+    def _enums(self) -> Enums:
+        """Evaluate the annotations only now, when the names in them are defined."""
+        return Enums(self._function)
 
     def _parse_lock(self, lock: str) -> set[str]:
         check_name("lock", lock)
@@ -51,39 +86,101 @@ class TaskSignature:
         except ValueError as error:
             raise ValueError(f"invalid lock {lock!r}: {error}") from None
         names = {re.split(r"\[", field)[0] for field in fields if field is not None}
-        if unknown := names - (self._signature.parameters.keys() - {self._variable_name}):
+        if unknown := names - self._defaults.keys():
             raise ValueError(
                 f"the lock {lock!r} uses {{{min(unknown)}}}, which is not a parameter of task "
                 f"{self._task!r}"
             )
         return names
 
+    def describe(self) -> object:
+        """Return JSON that differs between two releases if they accept different arguments."""
+        members = [[*each.__members__] for each in self._enums.types]
+        return [*self._signature.parameters], members
+
+    def advise_renaming(self) -> str:
+        """Return the end of an error that a first parameter such as `job` would explain."""
+        if self.takes_held or not self._defaults:
+            return ""
+        first = next(iter(self._defaults))
+        return f"; if the parameter {first!r} is meant for the job's Held, rename it to 'held'"
+
     def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         """Return the arguments by name, without the defaults. Raise TypeError as a call would."""
         try:
             arguments = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:
-            hint = " (its first parameter takes the job's Held)" if args or kwargs else ""
-            raise TypeError(f"task {self._task!r}: {error}{hint}") from None
+            raise TypeError(f"task {self._task!r}: {error}{self._advise(args, kwargs)}") from None
         arguments.update(arguments.pop(self._variable_name, ()))
         if self._held_name in arguments:
             raise TypeError(f"task {self._task!r}: the worker passes {self._held_name!r}")
         return arguments
 
-    def find_lock(self, arguments: Mapping[str, object]) -> str | None:
-        """Return the lock of a job with these arguments, if the task has one."""
-        if self._lock is None:
-            return None
-        parameters = self._signature.parameters
-        values = {name: arguments.get(name, parameters[name].default) for name in self._lock_fields}
+    def _advise(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+        if self.takes_held:
+            return " (its first parameter takes the job's Held)" if args or kwargs else ""
+        with suppress_errors(TypeError):
+            self._signature.bind(None, *args, **kwargs)
+            return self.advise_renaming()
+        return ""
+
+    def encode(self, arguments: Mapping[str, object]) -> str | None:
+        """Return a job's payload. Raise TypeError or ValueError if it cannot be stored."""
+        what = f"an argument of task {self._task!r}"
+        if not self._enums.types:
+            return values.encode(what, arguments, is_payload=True)
+        payload = values.encode(what, self._enums.to_values(arguments), is_payload=True)
+        self.restore(values.decode(what, payload))
+        return payload
+
+    def restore(self, payload: Mapping[str, object]) -> Mapping[str, object]:
+        """Return the arguments for a payload. Raise ValueError if an enum lacks a value."""
+        if not self._enums.types:
+            return payload
         try:
-            lock = self._lock.format_map(values)
+            return self._enums.to_members(payload)
+        except ValueError as error:
+            raise ValueError(f"task {self._task!r}: {error}") from None
+
+    def fits(self, payload: Mapping[str, object]) -> bool:
+        """Return True only if neither `find_unknown` nor `check_has_first` has anything to say."""
+        return self._required <= payload.keys() <= self._defaults.keys() and not self._enums.types
+
+    def find_unknown(self, payload: Mapping[str, object]) -> str:
+        """Describe an argument that a later release of the function may accept, if there is one."""
+        if not self._variable_name and (names := payload.keys() - self._defaults.keys()):
+            return f"task {self._task!r} has no parameter {min(names)!r}"
+        try:
+            self.restore(payload)
+        except ValueError:  # its message has the value, which the history must not store
+            return f"task {self._task!r} has an enum that lacks a member"
+        return ""
+
+    def check_has_first(self, payload: Mapping[str, object]) -> None:
+        """Explain a job that was added when the first parameter took the `Held`."""
+        first = next(iter(self._defaults), "")
+        if not self.takes_held and self._required - payload.keys() == {first}:
+            self.bind((), payload)
+
+    def omit_defaults(self, arguments: Mapping[str, object]) -> dict[str, object]:
+        """Return the arguments that differ from their parameters' defaults."""
+        return {
+            name: value
+            for name, value in arguments.items()
+            if not _is_same(value, self._defaults.get(name, Parameter.empty))
+        }
+
+    def find_lock(self, arguments: Mapping[str, object]) -> str | None:
+        """Return the lock that the template gives a job with these arguments, if there is one."""
+        if self.lock is None:
+            return None
+        fields = {name: arguments.get(name, self._defaults[name]) for name in self._lock_fields}
+        try:
+            lock = self.lock.format_map(to_canonical(fields))
         except (LookupError, AttributeError, TypeError, ValueError) as error:
-            raise ValueError(f"cannot fill in the lock {self._lock!r}: {error!r}") from None
+            raise ValueError(f"cannot fill in the lock {self.lock!r}: {error!r}") from None
         check_text("lock", lock)
-        if 0 < len(lock) <= MAX_LOCK_LENGTH:
-            return lock
-        return f"{lock[:MAX_LOCK_LENGTH]}#{hashlib.sha256(lock.encode()).hexdigest()}"
+        return shorten_lock(lock)
 
     def check_is_hook(self) -> None:
         """Raise an exception unless `on_give_up` can name the task."""
@@ -91,9 +188,15 @@ class TaskSignature:
             names = list(self._signature.bind(*HOOK_PARAMETERS).arguments)
         except TypeError:
             raise TypeError(
-                f"task {self._task!r} must take (held, {', '.join(HOOK_PARAMETERS)}), because "
-                "on_give_up names it"
+                f"task {self._task!r} must take ({', '.join(HOOK_PARAMETERS)}), because "
+                f"on_give_up names it{self._advise(HOOK_PARAMETERS, {})}"
             ) from None
         if not self._lock_fields <= {*names[:2]}:
             raise ValueError(f"the lock of task {self._task!r} can use only its name and its state")
         self.find_lock(self.bind(HOOK_PARAMETERS, {}))  # the worker must not meet an error
+
+
+def _is_same(argument: object, default: object) -> bool:
+    with suppress_errors(TypeError, ValueError):  # a default need not be JSON
+        return digest(argument) == digest(default)
+    return False

@@ -7,58 +7,81 @@ job, because both together could exceed the limits of a payload.
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial, wraps
 from inspect import iscoroutinefunction
+from operator import methodcaller
 from typing import Any, Final, cast
 
 from leasekit.backends.base import Session
 from leasekit.errors import GiveUp, Retry
 from leasekit.holds.held import Held, gate_of
 from leasekit.queue.tasks.arguments import TaskSignature
-from leasekit.queue.tasks.task import Definition
+from leasekit.queue.tasks.definition import Definition
 from leasekit.queue.worker.handlers import NeverRan, check_has_run
 from leasekit.records import generated_names
+from leasekit.records.events.logger import warn_once
 from leasekit.records.jobs import values
 from leasekit.records.jobs.claims import Claim
 from leasekit.records.jobs.new_jobs import JobOptions, NewJob
 from leasekit.records.jobs.transitions import JobRecord, Origin
 from leasekit.records.tasks.locks import change_lock
-from leasekit.records.tasks.sql import GET_FAILED_JOB
+from leasekit.records.tasks.sql import GET_FAILED_JOB, LEAVE_JOB
 from leasekit.util.synchronous import run_synchronously
 
 SKIPPED_RESULT: Final = "skipped, because the job is no longer {state}"
+LEFT_WARNING: Final = "%s, so this worker leaves such jobs to a later release, for an hour each"
 
 
 def new_hook_job(hook: Definition, failed: JobRecord) -> NewJob:
     """Return the job that calls a hook for one that has become given up or unknown."""
     name, state, reason = failed.name, failed.state, failed.reason.text or ""
     payload = {"name": name, "state": state, "reason": reason, "epoch": failed.epoch}
+    queue = hook.queue if hook.has_own_queue else failed.task.queue
     task = hook.name, _find_hook_lock(hook.signature, payload), Origin.HOOK.value
-    options = JobOptions(hook.queue, hook.priority, 0, values.encode("the hook", payload), *task)
+    options = JobOptions(queue, hook.priority, 0, values.encode("the hook", payload), *task)
     return NewJob(generated_names.new_name(hook.name), options)
 
 
-def new_handler(task: Definition) -> Callable[[Held], Any]:
-    """Return a handler that passes its job's arguments to a task's function."""
-    function, signature = task.function, task.signature
+def new_handler(task: Definition, profile: str = "") -> Callable[[Held], Any]:
+    """Return a handler that passes its job's arguments to a task's function.
+
+    `profile` is that of the worker's `Selection`.
+    """
 
     def call(held: Held) -> object:
-        if signature.has_lock:
-            run_synchronously(_require_lock(signature, held, is_async=False))
-        if _is_hook_job(held):
-            result = run_synchronously(_call_hook(function, held, is_async=False))
-        else:
-            result = function(held, **held.payload or {})
-        return _check_result(task, result)
+        return _check_result(
+            task, run_synchronously(_prepare(task, profile, held, is_async=False))()
+        )
 
     async def call_async(held: Held) -> object:
-        if signature.has_lock:
-            await _require_lock(signature, held, is_async=True)
-        if _is_hook_job(held):
-            result = await _call_hook(function, held, is_async=True)
-        else:
-            result = await function(held, **held.payload or {})
-        return _check_result(task, result)
+        return _check_result(task, await (await _prepare(task, profile, held, is_async=True))())
 
-    return wraps(function)(call_async if iscoroutinefunction(function) else call)
+    return wraps(task.function)(call_async if iscoroutinefunction(task.function) else call)
+
+
+async def _prepare(
+    task: Definition, profile: str, held: Held, *, is_async: bool
+) -> Callable[[], Any]:
+    """Return the call to make for a job, or raise Retry if this attempt must not make it."""
+    signature, job = task.signature, cast(Claim, held._claim).job
+    payload, first = held.payload or {}, [held] if signature.takes_held else []
+    if job.task.origin == Origin.HOOK:
+        await _require_lock(held, _find_hook_lock(signature, payload), is_async=is_async)
+        read = partial(_read_hook_arguments, held)
+        if arguments := await gate_of(held).call_database(read, is_async=is_async):
+            return partial(task.function, *first, *arguments)
+        return partial(_skip_async if is_async else _skip, payload["state"])
+    if not signature.fits(payload):
+        await _check_arguments(signature, profile, held, is_async=is_async)
+    if task.may_have_lock():
+        await _require_lock(held, task.find_lock(payload, job.name), is_async=is_async)
+    return partial(task.function, *first, **signature.restore(payload))
+
+
+def _skip(state: str) -> str:
+    return SKIPPED_RESULT.format(state=state)
+
+
+async def _skip_async(state: str) -> str:
+    return _skip(state)
 
 
 def _check_result(task: Definition, result: object) -> object:
@@ -72,12 +95,22 @@ def _check_result(task: Definition, result: object) -> object:
         ) from None
 
 
-async def _require_lock(signature: TaskSignature, held: Held, *, is_async: bool) -> None:
+async def _check_arguments(
+    signature: TaskSignature, profile: str, held: Held, *, is_async: bool
+) -> None:
+    """Leave a recent job to another worker if a later release of the task may have added it."""
+    payload = held.payload or {}
+    if profile and (problem := signature.find_unknown(payload)):
+        leave = methodcaller("write_unsynced", LEAVE_JOB, {"name": held.name, "profile": profile})
+        if await gate_of(held).call_database(leave, is_async=is_async):
+            warn_once(LEFT_WARNING, problem)
+            raise Retry(after=0, reason=f"left to another worker, because {problem}")
+    signature.check_has_first(payload)
+
+
+async def _require_lock(held: Held, lock: str | None, *, is_async: bool) -> None:
     """Requeue a job that was added when its task had no lock, or another."""
-    gate, job, payload = gate_of(held), cast(Claim, held._claim).job, held.payload or {}
-    lock = (
-        _find_hook_lock(signature, payload) if _is_hook_job(held) else signature.find_lock(payload)
-    )
+    gate, job = gate_of(held), cast(Claim, held._claim).job
     if job.task.name is None:  # `leasekit.testing` runs a task as a plain job
         gate.lock_name = lock
     elif lock and lock != job.task.lock:
@@ -87,19 +120,6 @@ async def _require_lock(signature: TaskSignature, held: Held, *, is_async: bool)
 
 def _find_hook_lock(signature: TaskSignature, payload: Mapping[str, object]) -> str | None:
     return signature.find_lock(signature.bind((payload["name"], payload["state"], "", {}), {}))
-
-
-def _is_hook_job(held: Held) -> bool:
-    return held._claim is not None and held._claim.job.task.origin == Origin.HOOK
-
-
-async def _call_hook(function: Callable[..., Any], held: Held, *, is_async: bool) -> object:
-    read = partial(_read_hook_arguments, held)
-    arguments = await gate_of(held).call_database(read, is_async=is_async)
-    if arguments is None:
-        return SKIPPED_RESULT.format(state=held.payload["state"])
-    result = function(held, *arguments)
-    return await result if is_async else result
 
 
 def _read_hook_arguments(held: Held, session: Session) -> Sequence[object] | None:

@@ -6,17 +6,28 @@ from datetime import date, datetime, time, timedelta, tzinfo
 from itertools import count, product
 from typing import Final, NamedTuple
 
-MONTHS: Final = "jan feb mar apr may jun jul aug sep oct nov dec"
-WEEKDAYS: Final = "sun mon tue wed thu fri sat"
+MONTHS: Final = """
+january february march april may june july august september october november december
+"""
+WEEKDAYS: Final = "sunday monday tuesday wednesday thursday friday saturday"
+NICKNAMES: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 LONGEST_MONTHS: Final = 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31
-ITEM: Final = r"(?:\*|(?P<first>\w{1,3})(?:-(?P<last>\w{1,3}))?)(?:/(?P<step>\d{1,3}))?"
+ITEM: Final = r"(?:\*|(?P<first>\w{1,9})(?:-(?P<last>\w{1,9}))?)(?:/(?P<step>\d{1,3}))?"
 
 
 class _Field(NamedTuple):
     name: str
     lowest: int
     highest: int
-    words: Sequence[str] = ()  # for the values from the lowest
+    words: Sequence[str] = ()  # for the values from the lowest; three letters of each serve too
 
     def parse(self, text: str) -> set[int]:
         """Return the values in a list of items such as `5`, `mon-fri` or `*/15`."""
@@ -29,7 +40,7 @@ class _Field(NamedTuple):
         last = self.highest if match["step"] or not match["first"] else first
         if match["last"]:
             last = self._parse_value(match["last"])
-            if match["last"] == "sun" and first:  # as in sat-sun
+            if match["last"] in ("sun", "sunday") and first:  # as in sat-sun
                 last = self.highest
         step = int(match["step"] or 1)
         if first > last:
@@ -39,10 +50,14 @@ class _Field(NamedTuple):
         return range(first, last + 1, step)
 
     def _parse_value(self, text: str) -> int:
-        if text in self.words:
-            return self.lowest + self.words.index(text)
+        for value, word in enumerate(self.words, self.lowest):
+            if text in (word, word[:3]):
+                return value
         if not (text.isdecimal() and self.lowest <= int(text) <= self.highest):
-            raise ValueError(f"{text!r} is not a {self.name} from {self.lowest} to {self.highest}")
+            names = f", or a name such as {self.words[1][:3]!r}" if self.words else ""
+            raise ValueError(
+                f"the {self.name} must be from {self.lowest} to {self.highest}{names}, not {text!r}"
+            )
         return int(text)
 
 
@@ -59,9 +74,12 @@ class Cron:
     """A `Timetable` for a cron expression. Raise ValueError if that is invalid or has no time."""
 
     def __init__(self, expression: str, zone: tzinfo) -> None:
-        texts = expression.split()
+        texts = NICKNAMES.get(expression.strip().lower(), expression).split()
         if len(texts) != len(FIELDS):
-            raise ValueError("it must have five fields: minute, hour, day, month and weekday")
+            raise ValueError(
+                "it must have five fields (minute, hour, day, month and weekday), or be one of "
+                + ", ".join(NICKNAMES)
+            )
         fields = map(_Field.parse, FIELDS, texts, strict=True)
         minutes, hours, self._days, self._months, weekdays = fields
         self.version = f"{' '.join(texts)} {zone}"
@@ -70,10 +88,15 @@ class Cron:
         self._weekdays = {weekday % 7 for weekday in weekdays}
         any_minute, any_hour, any_day, _, any_weekday = (text.startswith("*") for text in texts)
         self._has_fixed_times = not (any_minute or any_hour)
-        self._needs_both_days = any_day or any_weekday
+        if not (any_day or any_weekday):
+            raise ValueError(
+                "cron would run on the days that match either day field, and Celery on those that "
+                "match both; for either, stack two decorators, and for both, restrict one field "
+                "and test the other in the function"
+            )
         self._found = 0, 0
         longest_month = max(LONGEST_MONTHS[month - 1] for month in self._months)
-        if self._needs_both_days and min(self._days) > longest_month:
+        if min(self._days) > longest_month:
             raise ValueError("none of its months has such a day")
 
     def find_times(self, now: int) -> tuple[int, int]:
@@ -93,8 +116,8 @@ class Cron:
             yield from (round(each * 1000) for each in sorted(seconds, reverse=step < 0))
 
     def _has_day(self, day: date) -> bool:
-        matches = day.day in self._days, day.isoweekday() % 7 in self._weekdays
-        return day.month in self._months and (all if self._needs_both_days else any)(matches)
+        has_weekday = day.isoweekday() % 7 in self._weekdays
+        return has_weekday and day.month in self._months and day.day in self._days
 
     def _to_unix_times(self, local: datetime) -> Sequence[float]:
         """If the clocks repeat or skip a fixed time, it runs once. Others follow the clocks."""

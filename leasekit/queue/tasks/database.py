@@ -3,10 +3,11 @@
 import os
 from collections.abc import Callable
 
+from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.pool import connect
-from leasekit.backends.urls import DB_VARIABLE
-from leasekit.holds.default_database import check_default_database
+from leasekit.backends.urls import DB_VARIABLE, locate_pooled
+from leasekit.holds.default_database import check_default_database, temporary_databases
 
 type DatabaseSource = DatabaseArgument | Callable[[], DatabaseArgument]
 
@@ -25,6 +26,16 @@ class CurrentDatabase:
         if isinstance(db, Database):
             return db
         check_default_database(db)
+        return self._connect(db)
+
+    def find_if_set(self) -> Backend | None:
+        """Return the database that the program has chosen, if it has chosen one."""
+        db = self._source() if callable(self._source) else self._source
+        if db is None and os.environ.get(DB_VARIABLE, "") in ("", *temporary_databases):
+            return None
+        return locate_pooled(db if isinstance(db, Database) else self._connect(db))
+
+    def _connect(self, db: str | os.PathLike[str] | None) -> Database:
         key = os.environ.get(DB_VARIABLE) if db is None else db
         if isinstance(key, str | os.PathLike) and "://" not in str(key):
             key = os.path.abspath(key)

@@ -1,6 +1,7 @@
 """Validate the options of a schedule, and choose its timetable."""
 
 from datetime import UTC, timedelta, tzinfo
+from datetime import timezone as fixed_offset
 from typing import Final
 lazy import zoneinfo
 
@@ -53,6 +54,12 @@ def _find_zone(timezone: str | tzinfo | None) -> tzinfo:
     # Other classes, such as those of pytz, can ignore `fold` or use a zone's historical offset.
     key = str(timezone) if isinstance(timezone, tzinfo) else timezone
     check_name("timezone", key)
+    is_offset = isinstance(timezone, fixed_offset) and (key != "UTC" or timezone != UTC)
+    if is_offset or key.upper() in ("EST", "MST"):
+        raise ValueError(
+            f"timezone {key!r} is a fixed offset, which ignores daylight saving time; name a "
+            "place, as in 'America/New_York' or, for an offset, a zone such as 'Etc/GMT+5'"
+        )
     try:
         return UTC if key == "UTC" else zoneinfo.ZoneInfo(key)
     except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:

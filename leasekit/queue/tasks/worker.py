@@ -1,47 +1,68 @@
-"""The queue's worker, set up to serve the tasks of one registry."""
+"""The queue's worker, set up to serve the tasks of one registry as they are registered."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from inspect import iscoroutinefunction
-from typing import Any, cast
+from typing import Any, Final, cast
 lazy import asyncio
 
+from leasekit.backends.base import Session
 from leasekit.backends.handle import Database
+from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.holds.held import Held
+from leasekit.queue.tasks.arguments import digest
 from leasekit.queue.tasks.calls import new_handler, new_hook_job
-from leasekit.queue.tasks.chores import Chores
-from leasekit.queue.tasks.task import Definition
+from leasekit.queue.tasks.cleaner import Cleaner
+from leasekit.queue.tasks.definition import Catalog, Definition
+from leasekit.queue.tasks.scheduler import Scheduler
 from leasekit.queue.work import run_handlers
 from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.dispatch import AsyncHook, Hook, combine, combine_async
-from leasekit.queue.worker.loop import Worker
+from leasekit.queue.worker.loop import Executor, Worker
 from leasekit.queue.worker.reporting import Reporter
 from leasekit.queue.worker.settings import check_settings
 from leasekit.queue.worker.sigterm import handle_sigterm
 from leasekit.records.jobs.claims import Claim
+from leasekit.records.jobs.endings import Decision
 from leasekit.records.jobs.queues import has_jobs
 from leasekit.records.jobs.selection import JobRules, Selection
+from leasekit.records.jobs.store import QueueStep
+from leasekit.records.tasks.locks import release_lock
+from leasekit.records.tasks.sql import LIST_FIRST_TASKS
+from leases import LARGEST
 lazy from leasekit.queue.worker.mixed_executor import MixedExecutor
+
+REPORT_SECONDS: Final = 3.0  # between two searches for the tasks that the worker must leave
+REPORT_JOB_COUNT: Final = 500  # that each reads in a queue, except for the last
 
 
 class TaskWorker(Worker):
-    """`Tasks.work` describes the arguments."""
+    """`Tasks.work` describes the arguments.
+
+    A task that is registered later can need an event loop, or a watchdog for its limit. The worker
+    then leaves its jobs until no other is running, and starts again with another executor.
+    """
 
     def __init__(
         self,
-        tasks: Mapping[str, Definition],
+        catalog: Catalog,
         db: Database,
         queues: Iterable[str] | None,
         concurrency: int,
         forever: bool,
         grace: float | timedelta | None,
         ttl: float | timedelta,
+        wait: bool,
     ) -> None:
+        tasks = catalog.tasks
         if not tasks:
             raise ValueError("no task is registered; import the modules that define the tasks")
         if isinstance(queues, str):
             raise TypeError(f"queues must be a list of names, as in queues=[{queues!r}]")
+        if forever and not wait:
+            raise ValueError("forever cannot be combined with wait=False")
         own_queues = [task.queue for task in tasks.values()]
         settings = check_settings(
             queues=own_queues if queues is None else list(queues),
@@ -59,29 +80,43 @@ class TaskWorker(Worker):
         for queue in settings.queues:  # it can have the jobs of a task whose queue has changed
             if queue not in own_queues and not has_jobs(settings.backend, queue):
                 raise ValueError(f"neither a task nor a job is in a queue named {queue!r}")
-        selection = Selection({name: _to_rules(task, tasks) for name, task in tasks.items()})
-        super().__init__(settings._replace(selection=selection), Reporter())
-        chores = Chores(tasks.values(), forever=settings.forever)
-        self.chores = dict.fromkeys((chores.add_runs, chores.remove_old_jobs), 0.0)
-        self._handlers: dict[str | None, Any] = {
-            name: new_handler(task) for name, task in tasks.items()
-        }
-        self._coroutines = {
-            name for name, task in tasks.items() if iscoroutinefunction(task.function)
-        }
+        for task in tasks.values():
+            _to_rules(task, tasks)
+        super().__init__(settings._replace(waits=bool(wait)), Reporter())
+        self._catalog, self._tasks = catalog, tasks  # as the worker has last seen them
+        self._serves_all_queues = queues is None
+        self._schedules, self._cleaner = Scheduler(), Cleaner()
+        # A running job keeps its handler, even if a new definition is of the other kind.
+        self._handlers: dict[str | None, Any] = {}
+        self._async_handlers: dict[str | None, Any] = {}
+        self._coroutines: set[str | None] = set()
+        self._has_loop = self._has_watchdog = self._needs_restart = False
+        self._left: dict[str, str] = {}  # why the worker leaves a task that it knows
+        self._reported: set[tuple[str, str]] = set()
+        self._outlasting: list[Attempt] = []  # whose locks are kept until their handlers return
 
-    def work(self, around: Hook | None) -> list[str]:
+    def work(self, around: AsyncHook | None) -> list[str]:
         """Implement `Tasks.work`."""
-        if not self._coroutines:
-            return run_handlers(self, combine(self._call, around), has_hook=around is not None)
-        if asyncio._get_running_loop():
-            raise RuntimeError("an event loop is already running; await tasks.work_async()")
-        return asyncio.run(self.work_async(around))
+        while True:
+            tasks = self._catalog.tasks.values()
+            if any(iscoroutinefunction(task.function) for task in tasks):
+                if asyncio._get_running_loop():
+                    raise RuntimeError("an event loop is already running; await tasks.work_async()")
+                return asyncio.run(self.work_async(around))
+            has_limit = any(task.limit_seconds for task in tasks)
+            self._has_watchdog = has_limit or self.settings.concurrency > 1
+            self._serve()
+            run_handlers(self, combine(self._call, cast(Hook, around)), has_hook=around is not None)
+            if not self._needs_restart or self.is_draining():
+                return self.given_up
+            self._open()
 
     async def work_async(self, around: AsyncHook | None) -> list[str]:
         """Implement `Tasks.work_async`."""
         call = combine(self._call, cast(Hook, around))
-        call_async = combine_async(self._call, around)
+        call_async = combine_async(self._call_async, around)
+        self._has_loop = self._has_watchdog = True
+        self._serve()
         with handle_sigterm(
             self, by_default=self.settings.forever or self.settings.concurrency > 1
         ):
@@ -90,14 +125,124 @@ class TaskWorker(Worker):
     def _call(self, held: Held) -> Any:
         return self._handlers[cast(Claim, held._claim).job.task.name](held)
 
+    def _call_async(self, held: Held) -> Any:
+        return self._async_handlers[cast(Claim, held._claim).job.task.name](held)
+
     def _is_coroutine(self, attempt: Attempt) -> bool:
         return attempt.claimed.task.name in self._coroutines
 
+    # ---- Following the registry
+
+    def _serve(self) -> None:
+        """Select the tasks that are registered now, as far as the executor can run them."""
+        tasks = self._tasks = self._catalog.tasks
+        if self._serves_all_queues:
+            self._queues += {task.queue for task in tasks.values()}.difference(self._queues)
+        self._needs_restart, self._left = False, {}
+        rules: dict[str | None, JobRules] = {}
+        for name, task in tasks.items():
+            try:
+                self._check_executor(task)
+                rules[name] = _to_rules(task, tasks)
+            except (TypeError, ValueError) as error:
+                self._left[name] = str(error)
+        served = [tasks[name] for name in sorted(tasks) if name in rules]
+        signatures = [(task.name, task.signature.describe()) for task in served]
+        profile = digest(sorted(self._queues), signatures)[:16]
+        selection = Selection(rules, profile)
+        self.settings = self.settings._replace(queues=tuple(self._queues), selection=selection)
+        self._coroutines = {task.name for task in served if iscoroutinefunction(task.function)}
+        for task in served:
+            handlers = self._async_handlers if task.name in self._coroutines else self._handlers
+            handlers[task.name] = new_handler(task, profile)
+        self._schedules.serve(tasks.values(), self.settings)
+        self._cleaner.serve(tasks.values(), self.settings.queues)
+        chores = self._schedules.add_runs, self._cleaner.remove_old_jobs, self._report_left_tasks
+        self.chores = dict.fromkeys(chores, 0.0)
+
+    def _check_executor(self, task: Definition) -> None:
+        needs_loop = iscoroutinefunction(task.function) and not self._has_loop
+        if needs_loop and asyncio._get_running_loop():
+            raise ValueError("it is a coroutine function, so await tasks.work_async()")
+        if needs_loop or (task.limit_seconds and not self._has_watchdog):
+            self._needs_restart = True
+            raise ValueError("it was registered late, and starts only once no job is running")
+
+    def _do_chores(self) -> bool:
+        if self._catalog.tasks is not self._tasks and not self._open_store().pending:
+            self._serve()
+        if self._outlasting:
+            self.wait_out(self._release_locks)
+        if self._is_ready_to_restart() and not (self._has_unrecorded() or self._stuck):
+            self.stop()
+            return True
+        return super()._do_chores()
+
+    def _is_ready_to_restart(self) -> bool:
+        return self._needs_restart and not (self._running or self._stuck)
+
+    def _count_free_slots(self) -> int:
+        return 0 if self._is_ready_to_restart() else super()._count_free_slots()
+
+    def _report_left_tasks(self, session: Session, count: int = REPORT_JOB_COUNT) -> float:
+        """Name the tasks of the due jobs that the worker leaves, once each."""
+        for queue in self.settings.queues:
+            for (task,) in session.poll((LIST_FIRST_TASKS, {"queue": queue, "count": count})):
+                if (
+                    task not in self.settings.selection.rules
+                    and (queue, task) not in self._reported
+                ):
+                    self._reported.add((queue, task))
+                    reason = self._left.get(task, "it is not registered; import its module")
+                    self.reporter.warning(
+                        f"this worker leaves the jobs of task {task!r} in queue {queue!r}: {reason}"
+                    )
+        return REPORT_SECONDS
+
+    # ---- Between and after the jobs
+
+    def _run_jobs(self, executor: Executor) -> None:
+        super()._run_jobs(executor)
+        if self._store and not (self._needs_restart or self.settings.forever or self.is_draining()):
+            with suppress(*DATABASE_ERRORS):
+                self._report_left_tasks(self._store.session, LARGEST)
+
+    def _complete_and_claim(self) -> QueueStep:
+        """A run whose worker has died no longer skips a time, so another may now be due."""
+        step = super()._complete_and_claim()
+        if step.given_up or any(claim.event.kind == "taken_over" for claim in step.claims):
+            self._schedules.look_again()
+            self.chores[self._schedules.add_runs] = 0.0
+            return step._replace(has_more=True)
+        return step
+
+    def _report(self, decisions: Sequence[Decision]) -> None:
+        for attempt in self._concluded[: len(decisions)]:
+            if attempt.outlasts_ending and attempt.claimed.task.lock:
+                self._outlasting.append(attempt)
+        super()._report(decisions)
+
+    def _release_locks(self) -> None:
+        for attempt in self._outlasting.copy():
+            if attempt.exit:
+                release_lock(attempt.claimed, self._open_store().session)
+                self._outlasting.remove(attempt)
+
+    def close(self) -> None:
+        """Also free the locks of the handlers that have returned late."""
+        try:
+            with suppress(*DATABASE_ERRORS):  # they are then kept for a TTL
+                self._release_locks()
+        finally:
+            super().close()
+
 
 def _to_rules(task: Definition, tasks: Mapping[str, Definition]) -> JobRules:
+    """Raise TypeError or ValueError if the task's hook is missing or unsuitable."""
+    rules = JobRules(task.max_attempts, task.limit_seconds, None, task.backoff_ms)
     if task.on_give_up is None:
-        return JobRules(task.max_attempts, task.limit_seconds)
+        return rules
     if (hook := tasks.get(task.on_give_up)) is None:
         raise ValueError(f"on_give_up of task {task.name!r} names no task: {task.on_give_up!r}")
     hook.signature.check_is_hook()
-    return JobRules(task.max_attempts, task.limit_seconds, partial(new_hook_job, hook))
+    return rules._replace(on_give_up=partial(new_hook_job, hook))

@@ -28,11 +28,11 @@ from leasekit.queue.worker.exits import HandlerExit
 from leasekit.queue.worker.faults import SHORTAGE_REASON, FaultWatch
 from leasekit.queue.worker.reporting import Reporter
 from leasekit.queue.worker.settings import WorkerSettings
-from leasekit.records.events.exceptions import describe_exception, format_traceback
+from leasekit.records.events.exceptions import describe_exception, format_traceback, walk_exceptions
 from leasekit.records.events.model import NO_RESULT_DETAIL, STOPPED_DETAIL
 from leasekit.records.jobs import blocked, values
 from leasekit.records.jobs.claims import Claim
-from leasekit.records.jobs.endings import OWN_LOCK_NOTE, RULES, Ending
+from leasekit.records.jobs.endings import OWN_LOCK_NOTE, RULES, Ending, RefusedHold
 from leasekit.records.jobs.lock_waits import Blockage, is_locked_file
 from leasekit.records.jobs.names import quoted
 from leasekit.records.jobs.outcomes import HELD_UP_TEXT, Verdict, VerdictKind
@@ -87,6 +87,7 @@ class Attempt:
             exception is logged if the attempt counts as a failure.
         failure_note: Text to append to the reason in that case.
         is_pending: Whether the executor has accepted the handler, but could not start it yet.
+        outlasts_ending: Whether the handler was still running at the latest call of `ending`.
         is_uncounted: Whether the worker has recorded the `provisional_ending`.
         calls: The effects, tools and checkpoints of the handler.
     """
@@ -102,7 +103,7 @@ class Attempt:
         self.conclusion: HandlerExit | None = None
         self.failure_note = ""
         self.is_pending = False
-        self.is_uncounted = False
+        self.is_uncounted = self.outlasts_ending = False
         self._verdict_lock = threading.Lock()
         self._claim = claim
         self._store = store
@@ -355,7 +356,8 @@ class Attempt:
 
     def provisional_ending(self) -> Ending:
         """Return the ending that uncounts the attempt while its handler is still running."""
-        return Ending(self.claimed, self.client.lease, PROVISIONAL, self.rules.max_attempts)
+        lease, max_attempts = self.client.lease, self.rules.max_attempts
+        return Ending(self.claimed, lease, PROVISIONAL, max_attempts, is_running=True)
 
     def ending(self) -> Ending:
         """Stop renewal, which could claim a released lease again, and return what to record."""
@@ -364,6 +366,7 @@ class Attempt:
         verdict, error, _ = self.conclusion or exits.stopped()
         if verdict.kind is VerdictKind.STOPPED and (departure := self._gate.find_departure()):
             verdict = Verdict(VerdictKind.STOPPED_OFF_PATH, f"{STOPPED_DETAIL}: {departure}")
+        self.outlasts_ending = self.exit is None
         return Ending(
             self.claimed,
             self.client.stop_renewal(),
@@ -375,6 +378,9 @@ class Attempt:
             format_traceback(error),
             has_returned or isinstance(self.stop.unfinished, EffectUnknown),  # found for a hook
             self.rules.on_give_up,
+            self.rules.backoff_ms,
+            self.outlasts_ending,
+            _find_refused_hold(error) if error else None,
         )
 
     def close(self) -> None:
@@ -386,6 +392,14 @@ class Attempt:
         if self.exit and self.exit.error is not None and not self.exit.stops_worker:
             self.exit = HandlerExit(self.exit.verdict)
         self.stop.free_exceptions()
+
+
+def _find_refused_hold(error: BaseException) -> RefusedHold | None:
+    for each in walk_exceptions(error, includes_caught=False):
+        if isinstance(each, Taken) and each.owner:  # `Closed` has none
+            remaining_ms = math.ceil(each.until.timestamp() * 1000) - clock()
+            return RefusedHold(each.owner, remaining_ms + 1)
+    return None
 
 
 def _describe_setup_error(error: Exception) -> HandlerExit:

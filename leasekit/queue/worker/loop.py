@@ -145,13 +145,7 @@ class Worker:
         )
         self._poller = Poller(is_server=settings.backend.is_server)
         self._id = worker_id()
-        self.scheduler = RenewalScheduler(settings.backend, settings.ttl_ms, self.outage)
-        self.timer = SharedTimer()
-        self.shared_session = SharedSession(
-            settings.backend, settings.busy_timeout_seconds, outage=self.outage
-        )
         self._thread_id: int | None = None  # of the main loop
-        self._store: JobStore | None = None
         self._running: list[Attempt] = []  # in a slot
         self._concluded: list[Attempt] = []  # waiting to be recorded
         self._stuck: list[Attempt] = []  # outlasted their limit, and are no longer in a slot
@@ -161,6 +155,17 @@ class Worker:
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
         self._check_access_at_ms = 0
+        self._open()
+
+    def _open(self) -> None:
+        """Create what `close` ends, so that the worker can run, or run again."""
+        settings = self.settings
+        self.scheduler = RenewalScheduler(settings.backend, settings.ttl_ms, self.outage)
+        self.timer = SharedTimer()
+        self.shared_session = SharedSession(
+            settings.backend, settings.busy_timeout_seconds, outage=self.outage
+        )
+        self._store: JobStore | None = None
         self._is_stopping = False
 
     # ---- The main loop
@@ -461,7 +466,8 @@ class Worker:
     def _poll(self) -> QueueState:
         store = self._open_store()
         may_exit = not (self.settings.forever or self._running)
-        state = self.wait_out(lambda: store.poll(self._request(1), checks_drained=may_exit))
+        poll = partial(store.poll, checks_drained=may_exit, waits=self.settings.waits)
+        state = self.wait_out(lambda: poll(self._request(1)))
         if state.is_drained or clock() >= self._check_access_at_ms:
             self.wait_out(partial(check_row_security, store.session))
             self._check_access_at_ms = clock() + CHECK_ACCESS_MS
@@ -519,14 +525,15 @@ class Worker:
     def _claim(self, job: JobRecord, now: int) -> JobRecord:
         """Claim `job`. This runs inside a transaction, so it must not access the output files."""
         settings = self.settings
-        pattern = settings.output_pattern
+        pattern, rules = settings.output_pattern, settings.selection.rules_for(job)
         return transitions.claim(
             job,
             now,
             worker=self._id,
-            max_attempts=settings.selection.rules_for(job).max_attempts,
+            max_attempts=rules.max_attempts,
             ttl_ms=settings.ttl_ms,
             staging_dir=pattern.new_staging_dir(job.name) if pattern else None,
+            delays_ms=rules.backoff_ms,
         )
 
     # ---- Bookkeeping
@@ -548,7 +555,7 @@ class Worker:
                     if verdict.kind is VerdictKind.SUCCEEDED:
                         self.done_count += 1
                     self._count_final(job)
-                message = describe_decision(decision, attempt.claimed, attempt.rules.max_attempts)
+                message = describe_decision(decision, attempt.claimed, attempt.rules)
                 has_failed = verdict is not None and events[0].kind in ERROR_KINDS
                 for event in events[:-1]:
                     self.reporter.event(event)

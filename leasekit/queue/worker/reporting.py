@@ -9,6 +9,7 @@ from leasekit.records.jobs.endings import Decision
 from leasekit.records.jobs.events import FINAL_KINDS
 from leasekit.records.jobs.names import quoted
 from leasekit.records.jobs.outcomes import VerdictKind
+from leasekit.records.jobs.selection import JobRules
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.jobs.values import without_repr
 from leasekit.records.leases.rules import CANCEL_OWNER
@@ -21,6 +22,7 @@ MESSAGES: Final = {
     VerdictKind.TIMED_OUT_IN_OUTAGE: _OUTAGE_MESSAGE,
     VerdictKind.BLOCKED: _BLOCKED_MESSAGE,
     VerdictKind.LOCKED: _BLOCKED_MESSAGE,
+    VerdictKind.OWN_HOLD: "{name} waits for the hold of its earlier attempt: {reason}",
     VerdictKind.OUTPUT_LOST: "lost the lease on the output file of {name}; job requeued",
     VerdictKind.LOOP_BLOCKED: (
         "{name} could not start because the event loop is blocked; job requeued"
@@ -51,7 +53,7 @@ def describe_start(event: NewEvent) -> str:
     return f"{quoted(event.name)} was taken over {event.detail}" if is_takeover else ""
 
 
-def describe_decision(decision: Decision, claimed: JobRecord, max_attempts: int) -> str:
+def describe_decision(decision: Decision, claimed: JobRecord, rules: JobRules) -> str:
     """Return the message for the end of an attempt, or nothing if it is routine."""
     job, verdict, name = decision.job, decision.verdict, quoted(claimed.name)
     if job is None or verdict is None:
@@ -70,9 +72,9 @@ def describe_decision(decision: Decision, claimed: JobRecord, max_attempts: int)
         return "; ".join(messages)
     if verdict.kind in (VerdictKind.FAILED, VerdictKind.TIMED_OUT):
         attempt = job.attempts or claimed.attempts  # `resume` can have reset the count
-        delay_ms = max(transitions.backoff_ms(job.attempts), verdict.delay_ms)
+        delay_ms = max(transitions.backoff_ms(job.attempts, rules.backoff_ms), verdict.delay_ms)
         return (
-            f"{name} failed (attempt {attempt} of {max_attempts}): "
+            f"{name} failed (attempt {attempt} of {rules.max_attempts}): "
             f"{verdict.reason}; retrying in {delay_ms / 1000:g} s"
         )
     return MESSAGES.get(verdict.kind, "").format(name=name, reason=verdict.reason)

@@ -32,6 +32,7 @@ class WorkerSettings(NamedTuple):
     selection: Selection
     ttl_ms: int
     busy_timeout_seconds: float
+    waits: bool = True  # for delayed jobs and for those that other workers are running
 
 
 def check_settings(

@@ -21,6 +21,7 @@ StepKind = Literal[
     "effect_cleared",
     "effect_unknown",
     "effect_rejected",
+    "add_skipped",
 ]
 JobKind = Literal["given_up", "unknown"]
 OperatorKind = Literal[

@@ -151,7 +151,7 @@ def claim_batch(
         is_skipped |= locks is not None and old.name in locks.revoked
         if new.is_open() and not is_skipped:
             if locks and locks.is_held(old):
-                locks.waiting.append(old.name)
+                locks.waiting.append(old)
                 continue
             max_attempts = request.max_attempts(new)
             is_skipped = not admission.admits(new, max_attempts)

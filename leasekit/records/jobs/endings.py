@@ -5,6 +5,7 @@ It then weighs the verdict against what is stored, and applies that row of RULES
 twice, after a lost reply, equals applying it once.
 """
 
+from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final, Literal, NamedTuple
 
@@ -64,6 +65,7 @@ RULES: Final = {
     VerdictKind.BLOCKED: _REQUEUE_LATER,
     VerdictKind.LOCKED: _REQUEUE_LATER,
     VerdictKind.OUTPUT_LOST: _REQUEUE_LATER,
+    VerdictKind.OWN_HOLD: _REQUEUE_LATER._replace(prefix="an earlier attempt has its hold: "),
     VerdictKind.STOPPED: Rule("open", "requeued"),
     VerdictKind.STOPPED_OFF_PATH: Rule("open", "requeued"),
     VerdictKind.LOOP_BLOCKED: _REQUEUE_LATER,
@@ -73,6 +75,13 @@ RULES: Final = {
     VerdictKind.SKIPPED: Rule("cancelled", "skipped"),
     VerdictKind.PROVISIONAL: Rule("running", None),
 }
+
+
+class RefusedHold(NamedTuple):
+    """The `Taken` with which an attempt has failed."""
+
+    owner: str
+    remaining_ms: int  # of that owner's lease
 
 
 class Ending(NamedTuple):
@@ -88,6 +97,9 @@ class Ending(NamedTuple):
     traceback: str = ""  # of a failure
     has_returned: bool = False  # whether its handler did, even if publishing then failed
     on_give_up: GiveUpHook | None = None
+    backoff_ms: Sequence[int] = ()
+    is_running: bool = False  # whether its handler has yet to end
+    refused_hold: RefusedHold | None = None
 
 
 class Evidence(NamedTuple):
@@ -96,6 +108,7 @@ class Evidence(NamedTuple):
     missing_result: str = ""  # describes a step that took effect, but has no result
     output_lease: LeaseRow | None = None
     has_earlier_intent: bool = False  # whether an earlier attempt left one that is still open
+    own_hold: RefusedHold | None = None  # if that owner has abandoned an attempt at the job
 
 
 NO_EVIDENCE: Final = Evidence()
@@ -137,7 +150,8 @@ def decide(job: JobRecord | None, now: int, ending: Ending, evidence: Evidence) 
         ):
             # A handler that has run to its end without confirming an intent would do so again.
             is_last = ending.has_returned and evidence.has_earlier_intent
-            new = apply_rule(job, now, verdict, ending.lease, 0 if is_last else ending.max_attempts)
+            max_attempts = 0 if is_last else ending.max_attempts
+            new = apply_rule(job, now, verdict, ending.lease, max_attempts, ending.backoff_ms)
         case Standing.ORPHANED, _:
             orphan = ending.lease._replace(epoch=job.lease.epoch)
             new = apply_rule(job, now, Verdict(VerdictKind.OUTAGE), orphan, ending.max_attempts)
@@ -177,6 +191,8 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
             return verdict
         case _ if kind in HANDLER_FAILURES and _has_lost_output(ending, evidence):
             return OUTPUT_LOST
+        case VerdictKind.FAILED if evidence.own_hold and job.open_intent < OpenIntent.REPORTED:
+            kind, delay_ms = VerdictKind.OWN_HOLD, evidence.own_hold.remaining_ms
         case VerdictKind.POSTPONED if job.open_intent > OpenIntent.OWED:
             kind, reason = VerdictKind.FAILED, reason + OPEN_INTENT_NOTE
         case VerdictKind.LACKS_RESULT if not evidence.missing_result:
@@ -201,7 +217,12 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
 
 
 def apply_rule(
-    job: JobRecord, now: int, verdict: Verdict, lease: Lease, max_attempts: int
+    job: JobRecord,
+    now: int,
+    verdict: Verdict,
+    lease: Lease,
+    max_attempts: int,
+    delays_ms: Sequence[int] = (),
 ) -> JobRecord:
     """Return the job after the rule for a verdict of the attempt that holds `lease`."""
     rule = RULES[verdict.kind]
@@ -216,7 +237,7 @@ def apply_rule(
     can_try_again = job.attempts < max_attempts and job.open_intent < OpenIntent.REPORTED
     if rule.state == "given up" or (rule.is_counted and not can_try_again):
         return transitions.give_up(job, now, verdict.to_reason())
-    backoff_ms = transitions.backoff_ms(job.attempts) if rule.is_counted else 0
+    backoff_ms = transitions.backoff_ms(job.attempts, delays_ms) if rule.is_counted else 0
     delay_ms = max(backoff_ms, rule.delay_ms, verdict.delay_ms)
     due = now + delay_ms if delay_ms else 0
     return job._replace(state=rule.state, due=due, reason=_reason_after(job, verdict))

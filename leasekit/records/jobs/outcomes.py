@@ -50,6 +50,7 @@ class VerdictKind(Enum):
     BLOCKED = auto()  # `fence` did not get its lock, because another worker has it
     LOCKED = auto()  # the same, but the job itself may have the lock
     OUTPUT_LOST = auto()  # another worker took over the output file
+    OWN_HOLD = auto()  # it failed with `Taken`, and the holder is an earlier attempt at the job
     STOPPED = auto()  # the worker is stopping
     STOPPED_OFF_PATH = auto()  # likewise, while the replay rule was holding back a call
 

@@ -13,7 +13,7 @@ from leasekit.records.jobs.outcomes import NO_RESULT, JobResult, Reason, ReasonK
 from leasekit.records.jobs.transitions import NO_TASK, AttemptState, JobRecord, TaskColumns
 from leasekit.records.leases import statements
 from leases import LeaseRow, SinkRow
-lazy from leasekit.records.tasks.sql import RELEASE_LOCK
+lazy from leasekit.records.tasks import consequences
 
 # These are faster than a call of the class. They also map the NULL of a name that is not a job.
 _ATTEMPT_STATES: Final = {None: AttemptState.ENDED} | {each: each for each in AttemptState}
@@ -49,7 +49,7 @@ def parse_job(row: Row) -> tuple[JobRecord, Row]:
     """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
     name, state, due, attempts, epoch, attempt_state, owner, place = row[:8]
     reason, reason_kind, lock_waits, ready_at, task = row[8:13]
-    lease, sink = parse_lease_and_sink(name, row[15:])
+    lease, sink = parse_lease_and_sink(name, row[17:])
     job = JobRecord(
         name,
         state,
@@ -63,10 +63,10 @@ def parse_job(row: Row) -> tuple[JobRecord, Row]:
         lease,
         sink,
         ready_at,
-        row[23],
-        TaskColumns._make(row[12:15]) if task else NO_TASK,
+        row[25],
+        TaskColumns._make(row[12:17]) if task else NO_TASK,
     )
-    return job, row[24:]
+    return job, row[26:]
 
 
 def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:
@@ -90,12 +90,22 @@ class Changes:
         self._unchanged: list[Values] = []
         self._sinks: list[tuple[SinkRow, SinkRow]] = []
         self._leases: list[tuple[LeaseRow, LeaseRow]] = []
-        self._unlocked: list[JobRecord] = []
+        self._statements: list[Query] = []  # that follow those updates
 
-    def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
+    def replace_job(
+        self,
+        old: JobRecord,
+        new: JobRecord,
+        result: JobResult = NO_RESULT,
+        *,
+        handler_has_ended: bool = False,
+    ) -> None:
         """Update the rows that differ, provided that the job and its lease still match `old`.
 
         Only the update that completes a job has a result. No later update changes that row.
+
+        An attempt that ends before its handler is *abandoned*, as after a crash, a timeout or
+        `cancel`. That handler may still be running, and its holds may still be taken.
         """
         if new == old:
             return
@@ -107,7 +117,8 @@ class Changes:
         if indexed == (old.state, old.due, old.ready_at):
             self._attempts.append(attempt + expected)
         else:
-            self._jobs.append(indexed + result + attempt + expected)
+            lane = consequences.find_lane(old, new) if new.task.name else None
+            self._jobs.append((*indexed, *result, lane, *attempt, *expected))
         # Replacing the lease compares it, and a completion also compares the intents.
         if new.lease == old.lease or new.state in ("given up", "unknown"):
             self._unchanged.append(
@@ -115,8 +126,21 @@ class Changes:
             )
         self._sinks.append((old.sink, new.sink))
         self._leases.append((old.lease, new.lease))
-        if new.task.lock and (new.lease.deadline == 0 or new.is_done()):
-            self._unlocked.append(new)
+        was_running = not handler_has_ended and old.attempt is not AttemptState.ENDED
+        if was_running and (new.attempt is AttemptState.ENDED or new.epoch != old.epoch):
+            self._abandon(old, new)
+        if new.task.unique_key and old.epoch and new.state != old.state:
+            self._statements += consequences.share_outcome(self._transaction, old, new, result)
+
+    def _abandon(self, old: JobRecord, new: JobRecord) -> None:
+        owner = old.worker or old.lease.owner
+        self._statements.append((sql.ADD_EARLIER_OWNER, {"name": old.name, "owner": owner}))
+        if old.task.name:
+            self._statements += consequences.abandon(old, new, self.now)
+
+    def release_lock(self, claimed: JobRecord) -> None:
+        """Free the lock of an attempt whose handler has returned, whatever became of its job."""
+        self._statements += consequences.release_lock(claimed)
 
     def replace_lease(self, old: tuple[LeaseRow, SinkRow], new: tuple[LeaseRow, SinkRow]) -> None:
         """Update the lease and the sink row of a job whose own row stays as it is."""
@@ -139,8 +163,8 @@ class Changes:
             if rows:
                 self._transaction.update_rows(update, rows)
         statements.save(self._transaction, self._leases, self._sinks, statements.SWAP_JOB_LEASE)
-        for job in self._unlocked:
-            self._transaction.execute(RELEASE_LOCK, {"lock": job.task.lock, "name": job.name})
+        for statement in self._statements:
+            self._transaction.execute(*statement)
         for event in self._endings:
             self._recorder.add_ending(self._transaction, event)
         self._recorder.add(self._transaction, self._events)

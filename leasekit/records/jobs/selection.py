@@ -1,6 +1,6 @@
 """Which jobs a worker serves, and the rules that it applies to each."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from leasekit.records.jobs import sql
@@ -17,6 +17,7 @@ class JobRules(NamedTuple):
     max_attempts: int
     limit_seconds: float | None = None
     on_give_up: GiveUpHook | None = None
+    backoff_ms: Sequence[int] = ()
 
 
 class Selection:
@@ -24,11 +25,14 @@ class Selection:
 
     Attributes:
         has_tasks: Whether the worker serves tasks. If so, it serves no plain job.
+        profile: A digest of the worker's queues and tasks. Workers with the same one can run the
+            same jobs.
         parameters: Those that select the jobs in a template that `adapt` has returned.
     """
 
-    def __init__(self, rules: Mapping[str | None, JobRules]) -> None:
+    def __init__(self, rules: Mapping[str | None, JobRules], profile: str = "") -> None:
         self.rules = rules
+        self.profile = profile
         self.has_tasks = None not in rules
         self.parameters: dict[str, str | int] = {"lane": sql.PLAIN_LANE}
         self._max_attempts = "{max_attempts}"
@@ -40,12 +44,16 @@ class Selection:
 
     def _select_tasks(self) -> None:
         """List the tasks in one text for each limit, because a parameter each would be slower."""
-        self.parameters = {"lane": sql.TASK_LANE, "last_lane": sql.LAST_LANE}
+        self.parameters = {
+            "lane": sql.TASK_LANE,
+            "last_lane": sql.LAST_LANE,
+            "profile": self.profile,
+        }
         lists: dict[int, str] = {}
         for task, rules in self.rules.items():
             limit = min(rules.max_attempts, LARGEST)
             lists[limit] = f"{lists.get(limit, sql.TASK_SEPARATOR)}{task}{sql.TASK_SEPARATOR}"
-        cases = []
+        cases = [f"WHEN {sql.WAS_LEFT} THEN CAST(NULL AS bigint)"]
         for index, (limit, tasks) in enumerate(lists.items()):
             self.parameters[f"tasks{index}"] = tasks
             is_listed = sql.IS_LISTED_TASK.replace("{list}", f"{{tasks{index}}}")
@@ -53,7 +61,7 @@ class Selection:
         self._max_attempts = f"CASE {' '.join(cases)} END"
 
     def adapt(self, template: str) -> str:
-        """Return the template with a `{max_attempts}` that is NULL for an unknown task."""
+        """Return the template with a `{max_attempts}` that is NULL for a job that it must leave."""
         return sql.fill_in(template, "max_attempts", self._max_attempts)
 
     def rules_for(self, job: JobRecord) -> JobRules:

@@ -59,7 +59,7 @@ LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {INTENTS_OF} {{name}} ORDER
 # In the order in which `rows.parse_job` reads them.
 JOB_COLUMNS: Final = """
 name, state, due, attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
-ready_at, task, lock_name, origin
+ready_at, task, lock_name, origin, queue, unique_key
 """
 LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
@@ -83,6 +83,16 @@ SET_REASON: Final = """
 UPDATE leases_queue SET reason = {reason}, reason_kind = {reason_kind}, lock_waits = {lock_waits}
 WHERE name = {name} AND epoch = {epoch} AND attempt_state <> 'ended' AND state || '' = 'open'
 """
+# The workers that may still hold a name for an attempt at the job; see `Changes.replace_job`.
+OWNER_SEPARATOR: Final = "\t"
+ADD_EARLIER_OWNER: Final = f"""
+UPDATE leases_queue
+SET earlier_owners = coalesce(earlier_owners || '{OWNER_SEPARATOR}', '') || {{owner}}
+WHERE name = {{name}}
+"""
+GET_EARLIER_OWNERS: Final = (
+    "SELECT coalesce(earlier_owners, '') FROM leases_queue WHERE name = {name}"
+)
 
 # ---- Updating a batch of jobs
 #
@@ -121,12 +131,13 @@ FROM ({{rows}}) AS new ({_ATTEMPT_COLUMNS}) {_WHERE_JOBS_MATCH}
 UPDATE_JOB: Final = RowUpdate(
     one=f"""
 UPDATE leases_queue SET state = ?, due = ?, ready_at = ?, result = ?, result_error = ?,
-{_SET_ONE_ATTEMPT}
+lane = coalesce(?, lane), {_SET_ONE_ATTEMPT}
 """,
     many=f"""
 UPDATE leases_queue AS job SET state = new.state, due = new.due, ready_at = new.ready_at,
-result = new.result, result_error = new.result_error, {_SET_ATTEMPTS}
-FROM ({{rows}}) AS new (state, due, ready_at, result, result_error, {_ATTEMPT_COLUMNS})
+result = new.result, result_error = new.result_error, lane = coalesce(new.lane, job.lane),
+{_SET_ATTEMPTS}
+FROM ({{rows}}) AS new (state, due, ready_at, result, result_error, lane, {_ATTEMPT_COLUMNS})
 {_WHERE_JOBS_MATCH}
 """,
 )
@@ -157,9 +168,12 @@ WHERE job.name = old.name AND {_LEASE_AND_INTENT} = (old_epoch, old_deadline, op
 # has become due, the worker *promotes* all such jobs to ready, and searches again.
 #
 # A queue's *lanes* keep the jobs apart that a search must not read: plain jobs, the jobs of tasks,
-# and those that wait for each lock. A `Selection` supplies the lane and `{max_attempts}`.
+# those that wait for each lock, those that each job has absorbed and, once they are done, those of
+# each task that `keep` removes. A `Selection` supplies the lane and `{max_attempts}`.
 
 PLAIN_LANE: Final = ""
+ABSORBED_LANE: Final = "absorbed by "  # the name of a job follows
+DONE_LANE: Final = "done by "  # the name of a task follows
 TASK_LANE: Final = "tasks"
 WAITING_LANE: Final = "waiting for "  # the name of a lock follows
 LAST_LANE: Final = "x"  # sorts after those
@@ -167,6 +181,9 @@ TASK_SEPARATOR: Final = "\t"  # which no task has in its name
 IS_LISTED_TASK: Final = (
     f"{{position}}({{list}}, '{TASK_SEPARATOR}' || task || '{TASK_SEPARATOR}') > 0"
 )
+# A worker whose function cannot take a job's arguments leaves it to those with another profile.
+IS_RECENT: Final = "added_at > {now} - 3600000"
+WAS_LEFT: Final = f"{{position}}(left_by, {{profile}}) > 0 AND {IS_RECENT}"
 IS_SERVED: Final = "{max_attempts} IS NOT NULL"
 PROMOTION_PAGE_SIZE: Final = 1000
 FROM_OPEN_IN_QUEUE: Final = """
@@ -224,6 +241,10 @@ HAS_OPEN_JOB: Final = f"""max((
     AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
     ORDER BY lane, due DESC LIMIT 1
 ))"""
+# `Retry(after=0)` delays a job by a millisecond.
+HAS_DUE_JOB: Final = HAS_OPEN_JOB.replace(
+    IS_SERVED, f"due <= {{now}} + 1 AND {IS_SERVED} AND {IS_FREE}"
+)
 POLL: Final = "{{frequent}} SELECT {columns} FROM (VALUES {queues}) AS served"
 COUNT_OPEN_JOBS: Final = f"SELECT count(*) {FROM_OPEN_IN_QUEUE} AND lane = '{PLAIN_LANE}'"
 HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND name < {high} LIMIT 1"
@@ -237,29 +258,45 @@ _DELAY: Final = "CAST({delay_ms} AS bigint)"
 _NEW_LANE: Final = (
     f"CASE WHEN CAST({{task}} AS text) IS NULL THEN '{PLAIN_LANE}' ELSE '{TASK_LANE}' END"
 )
+_AT: Final = "CAST({at_ms} AS bigint)"
 _NEW_COLUMNS: Final = """
-name, state, queue, priority, payload, lane, task, lock_name, origin, ready_at, due
+name, state, queue, priority, payload, lane, task, lock_name, origin, unique_key, added_at,
+ready_at, due
 """
 # A job without a delay is ready at once, so that a clock that is wrong cannot hold it back.
 _NEW_ROWS: Final = f"""
 {{each_name}}, 'open', CAST({{queue}} AS text), CAST({{priority}} AS bigint), {_NEW_PAYLOAD},
     {_NEW_LANE}, CAST({{task}} AS text), CAST({{lock}} AS text), CAST({{origin}} AS text),
-    {{now}}, CASE WHEN {_DELAY} > 0 THEN {{now}} + {_DELAY} ELSE 0 END
+    CAST({{unique_key}} AS text), {{now}}, {{now}},
+    CASE WHEN {_DELAY} > 0 THEN {{now}} + {_DELAY} WHEN {_AT} > {{now}} THEN {_AT} ELSE 0 END
 {{from_names}} WHERE {_IS_SUPPORTED_IN_SCHEMA}
 ON CONFLICT (name) DO NOTHING
 """
 ADD: Final = f"{{frequent}} INSERT INTO {{schema}}leases_queue ({_NEW_COLUMNS}) SELECT {_NEW_ROWS}"
-ADD_PLAIN: Final = (  # each parameter takes time to bind
-    ADD.replace("{task}", "NULL").replace("{lock}", "NULL").replace("{origin}", "NULL")
-)
+
+
+def _for_plain_jobs(template: str) -> str:
+    """Remove the parameters that only tasks need, because each takes time to bind."""
+    for name in "task", "lock", "origin", "unique_key":
+        template = template.replace(f"{{{name}}}", "NULL")
+    return template.replace(f"WHEN {_AT} > {{now}} THEN {_AT}", "")
+
+
+ADD_PLAIN: Final = _for_plain_jobs(ADD)
 ADD_ONE: Final = (  # in a transaction of the worker
     ADD.replace("{each_name}", "{name}").replace("{each_value}", "NULL").replace("{from_names}", "")
 )
-# For PostgreSQL; see `leasekit.backends.postgres.insert_order`.
-ADD_NUMBERED: Final = f"""
+# For PostgreSQL; see `leasekit.backends.postgres.insert_order`. A task adds one job at a time.
+ADD_NUMBERED: Final = _for_plain_jobs(f"""
 INSERT INTO {{schema}}leases_queue (number, {_NEW_COLUMNS}) OVERRIDING SYSTEM VALUE
-SELECT CAST({{each_number}} AS bigint), {_NEW_ROWS.replace("{now}", "CAST({added_at} AS bigint)")}
-"""
+SELECT CAST({{each_number}} AS bigint), {_NEW_ROWS}
+""").replace("{now}", "CAST({added_at} AS bigint)")
+# Repeats ADD for a generated name after a lost reply. The first try may have added a job that has
+# since been removed whole. The lock makes this wait for a removal that is in progress.
+ADD_AGAIN: Final = ADD.replace(
+    "ON CONFLICT",
+    "AND (SELECT last_removed FROM leases_installation {for_update}) < {name_time} ON CONFLICT",
+)
 # Whether one of the latest jobs is still waiting, so that the queue's workers need no announcement.
 # The index of open jobs could make the search pass any number of dead rows.
 HAS_BACKLOG: Final = f"""EXISTS (
@@ -270,15 +307,16 @@ HAS_BACKLOG: Final = f"""EXISTS (
     WHERE latest.queue = {{queue}} AND latest.lane = {_NEW_LANE} AND latest.state = 'open'
     AND latest.due = 0 AND latest.attempt_state = 'ended'
 )"""
-# The queue is NULL for a name that is not a job, and for all names in another version.
+# Also lists the cancelled jobs. The queue is NULL for a name that is not a job, and for all names
+# in another version.
 LIST_DIFFERING_JOBS: Final = f"""
-SELECT min(new.name), queue, task, payload, new_payload
+SELECT min(new.name), queue, task, payload, new_payload, state
 FROM (SELECT {{each_name}} AS name, {_NEW_PAYLOAD} AS new_payload {{from_names}}) AS new
 LEFT JOIN {{schema}}leases_queue AS job ON job.name = new.name AND {_IS_SUPPORTED_IN_SCHEMA}
 WHERE coalesce(queue, '') <> CAST({{queue}} AS text)
 OR coalesce(task, '') <> coalesce(CAST({{task}} AS text), '')
-OR coalesce(payload, '') <> coalesce(new_payload, '')
-GROUP BY queue, task, payload, new_payload
+OR coalesce(payload, '') <> coalesce(new_payload, '') OR state = 'cancelled'
+GROUP BY queue, task, payload, new_payload, state
 """
 IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all queues
 _HAS_PREFIX: Final = "name >= {prefix} AND substr(name, 1, length({prefix})) = {prefix}"
@@ -380,14 +418,14 @@ RECORD_RESET: Final = RECORD_FORGOTTEN.replace(FROM_FORGOTTEN, FROM_RESET)
 # has generated it; see `leasekit.records.generated_names`.
 
 GET_INSTALLATION_ID: Final = "SELECT id FROM leases_installation"
-_GENERATION: Final = f"""coalesce(
+GENERATION_OF: Final = f"""coalesce(
     (SELECT generation FROM leases_generation WHERE name = {{name}}),
     (SELECT '{GENERATION}' FROM leases_queue WHERE name = {{name}} AND origin IS NOT NULL), ''
 )"""
-GET_OPERATION_SCOPE: Final = f"SELECT id, {_GENERATION} FROM leases_installation"
+GET_OPERATION_SCOPE: Final = f"SELECT id, {GENERATION_OF} FROM leases_installation"
 GET_SCOPE_IF_SUPPORTED: Final = f"{{frequent}} {GET_OPERATION_SCOPE} WHERE {IS_SUPPORTED}"
 # The caller appends a parenthesized list of names.
 LIST_GENERATIONS: Final = f"""
-SELECT resource, {_GENERATION.format(name="resource")}, result IS NOT NULL
+SELECT resource, {GENERATION_OF.format(name="resource")}, result IS NOT NULL
 FROM lease WHERE resource IN
 """

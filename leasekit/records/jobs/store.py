@@ -19,7 +19,7 @@ from leasekit.records import migrations, schema
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.records.events.recorder import recorder_for
-from leasekit.records.generated_names import has_generated_form
+from leasekit.records.generated_names import has_generated_form, time_in
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.admission import Admission
 from leasekit.records.jobs.claims import (
@@ -49,6 +49,7 @@ from leasekit.records.jobs.transitions import AttemptState, JobRecord, Origin, T
 from leasekit.records.leases import grants, rules, statements
 from leasekit.records.steps import sql as step_sql
 from leases import LARGEST, LeaseRow
+lazy from leasekit.records.tasks import consequences
 lazy from leasekit.records.tasks import sql as task_sql
 lazy from leasekit.records.tasks.locks import Locks
 lazy from leasekit.records.tasks.removal import remove_jobs
@@ -96,6 +97,7 @@ class JobStore:
         self.pending: QueueStep | None = None
         self._search = Search()
         self._brought_back_ms = 0  # when the jobs behind free locks last were; 0 if that is due
+        self._looked_at_ms = LARGEST  # when the worker last looked for a job
         migrations.prepare_queue(session)
         self._recorder = recorder_for(session)
 
@@ -197,7 +199,13 @@ class JobStore:
         if request.selection.has_tasks:
             frees_lock = any(ending.claimed.task.lock for ending in endings)
             if any(job.task.lock for job in free_jobs):
-                locks = Locks(transaction, free_jobs, request.excluded, request.grace_ms)
+                locks = Locks(
+                    transaction,
+                    free_jobs,
+                    request.excluded,
+                    request.grace_ms,
+                    request.selection.profile,
+                )
             if locks or frees_lock:
                 self._brought_back_ms = 0
         has_standbys = transaction.has_standbys
@@ -216,7 +224,11 @@ class JobStore:
         changes.save()
         waiting_count = len(locks.waiting) if locks else 0
         if locks:
-            locks.save()
+            locks.save(busy_ms=started_ms - self._looked_at_ms)
+            for claim in claims:  # a unique job always has a lock
+                if claim.is_first and claim.job.task.unique_key:
+                    transaction.execute(*consequences.absorb(claim.job))
+        self._looked_at_ms = started_ms
         for job in given_up:
             _add_hook(transaction, job, request.selection.rules_for(job).on_give_up)
         has_more = max(map(len, found)) == request.slots + search.skipped_count
@@ -328,8 +340,10 @@ class JobStore:
         check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
         announcement = None if options.delay_ms else (options.queue, sql.HAS_BACKLOG)
         add = sql.ADD if options.task else sql.ADD_PLAIN
+        again = (sql.ADD_AGAIN, {"name_time": time_in(names[0])}) if options.origin else None
+        parameters = options.to_parameters()
         change = BulkChange(
-            names, [add], options._asdict(), check, sql.ADD_NUMBERED, payloads, (), announcement
+            names, [add], parameters, check, sql.ADD_NUMBERED, payloads, (), announcement, again
         )
         try:
             (count,) = self.session.execute_for_names(change)
@@ -386,8 +400,14 @@ class JobStore:
 
         transact(self.session, [], apply)
 
-    def poll(self, request: ClaimRequest, *, checks_drained: bool = False) -> QueueState:
-        """Look at all the queues with one statement, which takes no write lock."""
+    def poll(
+        self, request: ClaimRequest, *, checks_drained: bool = False, waits: bool = True
+    ) -> QueueState:
+        """Look at all the queues with one statement, which takes no write lock.
+
+        Unless the worker `waits`, they are drained once no job is both due and free.
+        """
+        has_job = sql.HAS_OPEN_JOB if waits else sql.HAS_DUE_JOB
         names = {f"queue{turn}": queue for turn, (queue, _) in enumerate(request.queues)}
         queues = ", ".join(f"({{{name}}})" for name in names)
 
@@ -402,8 +422,10 @@ class JobStore:
         has_claimable, has_free_lock, has_open = select(
             sql.HAS_CLAIMABLE_JOB,
             task_sql.HAS_JOB_BEHIND_FREE_LOCK if selection.has_tasks else "0",
-            sql.HAS_OPEN_JOB if checks_drained else "1",
+            has_job if checks_drained else "1",
         )
+        if not (has_claimable or has_free_lock):
+            self._looked_at_ms = clock()
         if has_free_lock:
             self._brought_back_ms = 0
         if has_claimable and (admission := self._make_room(request)):
@@ -458,9 +480,12 @@ def _decide_all(
         decision = decide(old, transaction.now, ending, _read_evidence(transaction, ending, old))
         new, events, verdict, _ = decision
         if old and new:
-            changes.replace_job(old, new, verdict.result if verdict else NO_RESULT)
+            result = verdict.result if verdict else NO_RESULT
+            changes.replace_job(old, new, result, handler_has_ended=not ending.is_running)
             if new.state != old.state and new.state in FINAL_KINDS:
                 _add_hook(transaction, new, ending.on_give_up)
+        if ending.claimed.task.lock and not ending.is_running:
+            changes.release_lock(ending.claimed)
         changes.add_events(events, may_repeat=verdict is None or new is old)
         decisions.append(decision)
     return decisions
@@ -477,6 +502,12 @@ def _read_evidence(transaction: Transaction, ending: Ending, job: JobRecord | No
         resource = ending.output_lease.resource
         for row in transaction.select((grants.GET_LEASE, {"name": resource}), 0):
             evidence = evidence._replace(output_lease=LeaseRow(resource, *row))
+    if refused := ending.refused_hold:
+        for (owners,) in transaction.select(
+            (sql.GET_EARLIER_OWNERS, {"name": ending.claimed.name}), 0
+        ):
+            if refused.owner in owners.split(sql.OWNER_SEPARATOR):
+                evidence = evidence._replace(own_hold=refused)
     if job and job.open_intent and ending.has_returned:
         attempt: Parameters = {"name": job.name, "epoch": ending.claimed.epoch}
         earlier = transaction.select((sql.HAS_EARLIER_INTENT, attempt), 0)

@@ -5,7 +5,7 @@ these functions, and saves the result in one transaction. `leasekit.records.jobs
 among them when an attempt ends. All times are in milliseconds.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import IntEnum, StrEnum, auto
 from typing import Final, NamedTuple
 
@@ -53,6 +53,8 @@ class TaskColumns(NamedTuple):
     name: str | None = None
     lock: str | None = None
     origin: str | None = None  # an Origin, or None if the program has named the job
+    queue: str = ""
+    unique_key: str | None = None  # equal for the jobs that can share a run
 
 
 NO_TASK: Final = TaskColumns()
@@ -133,6 +135,7 @@ def claim(
     max_attempts: int,
     ttl_ms: int,
     staging_dir: str | None = None,
+    delays_ms: Sequence[int] = (),
 ) -> JobRecord:
     """Count an attempt, lease the job and seal the sink, unless the job must not run again.
 
@@ -162,7 +165,7 @@ def claim(
     lease, sink = granted
     attempts = job.attempts + 1
     # Store the backoff now, in case the job kills its worker. The lease itself covers a short one.
-    delay_ms = backoff_ms(attempts)
+    delay_ms = backoff_ms(attempts, delays_ms)
     return JobRecord(  # here and in `complete`, which run for every job, `_replace` is too slow
         name=job.name,
         state=job.state,
@@ -295,9 +298,15 @@ def give_up(job: JobRecord, now: int, reason: Reason) -> JobRecord:
     return _set_state(job, state)._replace(due=now, reason=reason)
 
 
-def backoff_ms(attempts: int) -> int:
-    """Return the delay after that many failed attempts: 1 s, 4 s, 16 s and so on."""
-    exponent = min(max(0, attempts - 1), MAX_BACKOFF_EXPONENT)
+def backoff_ms(attempts: int, delays_ms: Sequence[int] = ()) -> int:
+    """Return the delay after that many failed attempts: 1 s, 4 s, 16 s and so on by default.
+
+    The last of `delays_ms` repeats.
+    """
+    retries = max(0, attempts - 1)
+    if delays_ms:
+        return delays_ms[min(retries, len(delays_ms) - 1)]
+    exponent = min(retries, MAX_BACKOFF_EXPONENT)
     return min(int(FIRST_BACKOFF_MS * BACKOFF_FACTOR**exponent), MAX_BACKOFF_MS)
 
 

@@ -21,7 +21,8 @@ MAX_DEPTH: Final = 100
 MAX_REPR_LENGTH: Final = 2000  # characters
 REPR_SEPARATOR: Final = "; the value was "
 
-_CONTAINERS: Final = dict, list, tuple
+MAPPINGS: Final = dict, frozendict  # all that `json` accepts
+_CONTAINERS: Final = *MAPPINGS, list, tuple
 _MAY_HAVE_CHANGED_KEY: Final = re.compile(r'"(?:-?\d[\d.e+-]*|true|false|null)":')
 _ASCII: Final = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
 _UNICODE: Final = json.JSONEncoder(separators=(",", ":"), allow_nan=False, ensure_ascii=False)
@@ -59,8 +60,8 @@ def encode(what: str, value: object, *, is_payload: bool = False) -> str | None:
 def _list_changed_keys(value: object) -> list[object]:
     if not isinstance(value, _CONTAINERS):
         return []
-    keys = [key for key in value if not isinstance(key, str)] if isinstance(value, dict) else []
-    items = value.values() if isinstance(value, dict) else value
+    keys = [key for key in value if not isinstance(key, str)] if isinstance(value, MAPPINGS) else []
+    items = value.values() if isinstance(value, MAPPINGS) else value
     return keys or next(filter(None, map(_list_changed_keys, items)), [])
 
 
@@ -71,7 +72,7 @@ def _is_too_deep(value: object) -> bool:
             item
             for each in level
             if isinstance(each, _CONTAINERS)
-            for item in (each.values() if isinstance(each, dict) else each)
+            for item in (each.values() if isinstance(each, MAPPINGS) else each)
         ]
     return any(isinstance(each, _CONTAINERS) for each in level)
 

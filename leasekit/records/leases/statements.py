@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from leasekit.backends.base import RowUpdate, Transaction
+from leasekit.records.leases.rules import DEFAULT_RESULT
 from leases import LeaseRow, SinkRow
 
 # ---- Storing a decision. A statement that changes no row rolls back its whole transaction.
@@ -125,10 +126,17 @@ FORGET_RESULTS: Final = f"""
 {_CLEAR_RESULT} WHERE resource IN (SELECT name {FROM_FORGOTTEN}) AND result IS NOT NULL
 """
 
+# ---- Completing the jobs that a unique one has absorbed, which have never had a lease. `forget`
+# finds a completed name by its lease. The caller appends the FROM clause.
+
+COMPLETE_UNCLAIMED: Final = f"INSERT INTO lease SELECT name, '', 1, {{now}}, '{DEFAULT_RESULT}'"
+
 # ---- Removing the finished jobs whose names the library has generated. `rules.grant` keeps their
-# epochs from being granted again. The caller appends a parenthesized list of names.
+# epochs from being granted again. A job that may still have a stale handler is only cleared,
+# because a sink without its row would admit that. The caller appends a parenthesized list of names.
 
 REMOVE_NAMES: Final = "DELETE FROM sink WHERE resource IN", "DELETE FROM lease WHERE resource IN"
+CLEAR_NAMES: Final = f"{_CLEAR_VALUE} WHERE resource IN", f"{_CLEAR_RESULT} WHERE resource IN"
 
 # ---- For `leasekit.testing` only
 

@@ -19,7 +19,8 @@ HAS_EFFECT_TABLE: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EFFECT_TABLE
 HAS_EFFECTS: Final = "SELECT 1 FROM leases_effect LIMIT 1"
 LOCK_LEASE: Final = GET_LEASE + " {for_update}"
 # In the order in which the queue updates these rows.
-LOCK_NAME: Final = LOCK_JOB, "SELECT 1 FROM sink WHERE resource = {name} {for_update}", LOCK_LEASE
+LOCK_JOB_AND_SINK: Final = LOCK_JOB, "SELECT 1 FROM sink WHERE resource = {name} {for_update}"
+LOCK_NAME: Final = *LOCK_JOB_AND_SINK, LOCK_LEASE
 EFFECT_COLUMNS: Final = """
 operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
 effect.epoch, call_id, effect.result_error, effect.result, binding

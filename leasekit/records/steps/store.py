@@ -185,7 +185,7 @@ def _apply_decision(session: Session, name: str, step: str, transition: StepTran
 def read_step(session: Session, name: str, step: str) -> StepRecord:
     """Return what is stored about a step."""
     ((row,),) = session.read((step_sql.GET_STEP, {"name": name, "step": step})).results
-    return _parse_step(name, row)
+    return parse_step(name, row)
 
 
 def _update_expected(
@@ -222,7 +222,7 @@ def update_step(
 
     def apply(transaction: Transaction) -> tuple[Effect | None, list[NewEvent]]:
         (row,) = transaction.results[-1]
-        old = _parse_step(name, row)
+        old = parse_step(name, row)
         new = transition(old, transaction.now)
         if old.job and new.job and new.job != old.job:
             changes = Changes(transaction, recorder)
@@ -279,7 +279,8 @@ def _accepts_any(effect: Effect) -> bool:
     return effect.binding is not None and effect.binding.accepts_any
 
 
-def _parse_step(name: str, row: Row) -> StepRecord:
+def parse_step(name: str, row: Row) -> StepRecord:
+    """Parse the row of GET_STEP."""
     job, (has_other_intent, *columns) = parse_job((name, *row))
     effect = parse_effect(columns) if any(columns) else None
     return StepRecord(

@@ -1,23 +1,31 @@
 """The locks of tasks, as one claiming transaction sees and changes them.
 
 A lock has no lease of its own. Its row names a job, which holds the lock as long as its own lease
-lasts. The transaction that ends the attempt deletes the row. If the lease expires instead, the next
-job to take the lock revokes that lease, so everything that checks the lease also checks the lock.
+lasts. The row is deleted when the attempt's handler has returned. If the lease expires instead, the
+next job to take the lock revokes that lease, so everything that checks the lease also checks the
+lock. If `cancel` or a timeout ends the lease while the handler runs, the row is *kept* for a TTL.
 
 A job that finds its lock held is *set aside* in that lock's lane of the index, which no search for
 jobs reads. A claim first brings back one job for each lock that is free. Any worker does so,
 because the holder can die.
+
+The holder's worker would always be the first to find the lock free. A worker with another profile,
+whose job that one may never take, therefore *reserves* the lock. The release then keeps the row for
+that profile, without a job, and for a short time, because that worker can have died too.
 """
 
 from collections.abc import Container, Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from leasekit.backends.base import Session, Transaction, Values, with_list
+from leasekit.backends.base import Parameters, Session, Transaction, Values, with_list
 from leasekit.records.jobs.rows import Changes, parse_lease_and_sink, transact
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.leases import rules
-from leasekit.records.tasks import sql
+from leasekit.records.tasks import consequences, sql
 from leases import LeaseRow, SinkRow
+
+MIN_PATIENCE_MS: Final = 1000  # for which a reserved lock waits; several polls of an idle worker
+MAX_PATIENCE_MS: Final = 60_000
 
 
 class Holder(NamedTuple):
@@ -25,12 +33,20 @@ class Holder(NamedTuple):
 
     job: str
     epoch: int  # tells one attempt of that job from the next
+    kept_until: int
+    profile: str  # of that job's worker
+    next_profile: str | None  # of the worker that has reserved the lock
     lease: LeaseRow
     sink: SinkRow
 
     def has_lease(self) -> bool:
         """Return whether its worker can still write. That can renew a lease that has expired."""
         return self.lease.deadline > 0 and self.lease.result is None
+
+    def is_kept_from(self, profile: str, now: int) -> bool:
+        """Return whether a worker must leave the lock alone, although no lease holds it."""
+        is_handed_over = not self.job and self.next_profile == profile
+        return self.kept_until > now and not is_handed_over
 
 
 class Locks:
@@ -41,6 +57,7 @@ class Locks:
         jobs: Those jobs.
         own_jobs: The jobs that this worker is running. After a pause, their leases look expired.
         grace_ms: Leases that expired less than this long ago still count as held.
+        profile: That of this worker.
 
     Attributes:
         revoked: The jobs whose leases the transaction revokes, so that their records are outdated.
@@ -53,19 +70,25 @@ class Locks:
         jobs: Iterable[JobRecord],
         own_jobs: Container[str],
         grace_ms: int,
+        profile: str,
     ) -> None:
         self.revoked: set[str] = set()
-        self.waiting: list[str] = []
+        self.waiting: list[JobRecord] = []
+        self._profile = profile
         self._transaction = transaction
         self._swaps: list[Values] = []
         self._held: set[str | None] = set()
+        self._reservable: set[str] = set()
         self._abandoned: dict[str | None, Holder] = {}
         names = {job.task.lock for job in jobs if job.task.lock}
-        for name, job, epoch, *row in transaction.select(with_list(sql.LIST_HOLDERS, names), 0):
-            holder = Holder(job, epoch, *parse_lease_and_sink(job, tuple(row)))
+        for row in transaction.select(with_list(sql.LIST_HOLDERS, names), 0):
+            name, job = row[:2]
+            holder = Holder._make(row[1:6] + parse_lease_and_sink(job, row[6:]))
             is_live = job in own_jobs or holder.lease.deadline > transaction.now - grace_ms
-            if holder.has_lease() and is_live:
+            if (holder.has_lease() and is_live) or holder.is_kept_from(profile, transaction.now):
                 self._held.add(name)
+                if holder.next_profile is None and holder.profile != profile:
+                    self._reservable.add(name)
             else:
                 self._abandoned[name] = holder
 
@@ -88,14 +111,36 @@ class Locks:
             changes.replace_lease((holder.lease, holder.sink), revoked)
             self.revoked.add(holder.job)
         expected = (holder.job, holder.epoch) if holder else ("", 0)
-        self._swaps.append((job.task.lock, job.name, job.epoch, *expected))
+        ttl_ms = job.lease.deadline - changes.now
+        self._swaps.append((job.task.lock, job.name, job.epoch, ttl_ms, self._profile, *expected))
 
-    def save(self) -> None:
-        """Add the updates to the transaction, which fails if another has taken one of the locks."""
+    def save(self, busy_ms: int) -> None:
+        """Add the updates to the transaction, which fails if another has taken one of the locks.
+
+        `busy_ms` has passed since this worker last had a free slot. It may take as long again.
+        """
         if self.waiting:
-            self._transaction.update_rows(sql.SET_ASIDE, [(name,) for name in self.waiting])
+            self._transaction.update_rows(sql.SET_ASIDE, [(job.name,) for job in self.waiting])
         if self._swaps:
             self._transaction.update_rows(sql.SWAP_HOLDER, sorted(self._swaps))
+        patience_ms = min(max(2 * busy_ms, MIN_PATIENCE_MS), MAX_PATIENCE_MS)
+        for lock in self._reservable.intersection(job.task.lock for job in self.waiting):
+            parameters: Parameters = {
+                "lock": lock,
+                "profile": self._profile,
+                "patience_ms": patience_ms,
+            }
+            self._transaction.execute(sql.RESERVE_LOCK, parameters)
+
+
+def release_lock(claimed: JobRecord, session: Session) -> None:
+    """Free the lock of a handler that has returned after its attempt's end was recorded."""
+
+    def apply(transaction: Transaction) -> None:
+        for statement in consequences.release_lock(claimed):
+            transaction.execute(*statement)
+
+    transact(session, [], apply)
 
 
 def change_lock(job: JobRecord, lock: str, session: Session) -> None:

@@ -1,22 +1,34 @@
-"""Add the runs of a scheduled task. Any worker can do so, because its row admits each time once.
+"""Add the runs of a schedule. Any worker can do so, because its row admits each time once.
 
-Workers of two releases of an application can have different *versions* of a task's schedule. They
-share its last time. Each version also has the time at which a worker first had it, and has no run
-before that.
+A schedule belongs to a queue and a task. Workers of two releases of an application can have
+different *versions* of it, which share its last time. Each version also has a start, and no run
+before that. A worker that serves the task without a version moves that start, or deletes the
+version, so that no later worker makes up for those times. One that is running with the version
+restores it, because it knows since when it has had that.
+
+A row with the empty queue is from before format 6. Each queue of its task starts from that row.
 """
 
+import hashlib
 import json
-from collections.abc import Callable, Mapping
+import os
+from collections.abc import Callable, Iterable, Mapping
+from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 
-from leasekit.backends.base import Row, Session, Transaction
+from leasekit.backends.base import Session, Transaction
 from leasekit.records import generated_names
 from leasekit.records.jobs.new_jobs import NewJob, insert_job
 from leasekit.records.jobs.rows import transact
 from leasekit.records.leases.grants import GET_LEASE
+from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.records.tasks import sql
 
 MAX_VERSIONS: Final = 8  # that a row remembers
+MAX_STEP_BACK_MS: Final = 3 * 3_600_000  # as in cron, a longer one has corrected a wrong clock
+# After the first queue has started from a migrated row. A task that moves to a new queue later
+# must not make up for the times at which it has run in the old one.
+MIGRATION_MS: Final = 7 * 86_400_000
 
 
 class Timetable(Protocol):
@@ -28,71 +40,121 @@ class Timetable(Protocol):
         """Return the latest time that is not after `now`, and the one that follows it."""
 
 
-class Schedule(NamedTuple):
-    """When to add which job."""
+class OtherVersions(Enum):
+    """What a worker does to the versions that it lacks."""
 
-    timetable: Timetable
+    KEEP = auto()  # it does not serve their queue
+    RESTART = auto()  # it may exit at once
+    DELETE = auto()  # it goes on serving
+
+    def apply(self, starts: dict[str, int], now: int) -> dict[str, int]:
+        """Return the new start of each version that remains."""
+        if self is OtherVersions.KEEP:
+            return starts
+        return dict.fromkeys(starts, now) if self is OtherVersions.RESTART else {}
+
+
+class Schedule(NamedTuple):
+    """What one worker has to say about the row of a queue and a task."""
+
     queue: str
+    task: str
+    timetable: Timetable | None  # None if the worker adds no run there
     new_run: Callable[[str], NewJob]  # takes the job's name
+    others: OtherVersions
+    looked_at: int | None  # the worker's previous look at the row, with this timetable
 
 
 class _ScheduleRow(NamedTuple):
+    queue: str
     task: str
-    last_time: int = 0
-    job: str | None = None  # the latest run
+    last_time: int = 0  # that has got a run
+    skipped_time: int = 0
+    named_until: int = 0  # the last time before a restart; the names up to it may have been used
+    job: str | None = None  # the latest run, unless its worker has died
     versions: str = "{}"
+    created_at: int = 0
 
-    def advance(self, timetable: Timetable, now: int) -> _ScheduleRow:
-        """Return the row with a new version or a later time, if there is one."""
-        versions = json.loads(self.versions)
-        if timetable.version not in versions:
-            latest_versions = [*versions.items(), (timetable.version, now)][-MAX_VERSIONS:]
-            return self._replace(versions=json.dumps(dict(latest_versions)))
-        latest, _ = timetable.find_times(now)
-        is_due = latest > max(self.last_time, versions[timetable.version])
-        return self._replace(last_time=latest) if is_due else self
+    def revise(self, schedule: Schedule, now: int) -> tuple[_ScheduleRow, int | None]:
+        """Return the row with the versions as this worker sees them, and any time that is due."""
+        row, versions = self, json.loads(self.versions)
+        if max(row.last_time, row.skipped_time, *versions.values()) > now + MAX_STEP_BACK_MS:
+            named_until = max(row.named_until, row.last_time)
+            row = row._replace(last_time=0, skipped_time=0, named_until=named_until, job=None)
+            versions = {}
+        if schedule.timetable is None:
+            return row._with_versions(schedule.others.apply(versions, now)), None
+        own = schedule.timetable.version
+        start = min(versions.pop(own, now), schedule.looked_at or now)
+        latest, _ = schedule.timetable.find_times(now)
+        is_due = latest > max(row.last_time, row.skipped_time, start)
+        versions = {**schedule.others.apply(versions, now), own: start}
+        return row._with_versions(versions), latest if is_due else None
+
+    def _with_versions(self, versions: dict[str, int]) -> _ScheduleRow:
+        if versions == json.loads(self.versions):  # in any order
+            return self
+        return self._replace(versions=json.dumps(dict([*versions.items()][-MAX_VERSIONS:])))
+
+    def name_run(self, time: int) -> str:
+        """Return a name that no other run has had, in any queue."""
+        digest = (
+            "" if self.queue == DEFAULT_QUEUE else hashlib.sha256(self.queue.encode()).hexdigest()
+        )
+        is_used = time <= self.named_until
+        return generated_names.name_at(self.task, time, os.urandom(6).hex() if is_used else digest)
 
 
-def add_due_runs(session: Session, schedules: Mapping[str, Schedule]) -> int:
-    """Add a run of each task that is due. Return the milliseconds until the next time of any."""
+def _find_row(rows: Mapping[str, _ScheduleRow], schedule: Schedule, now: int) -> _ScheduleRow:
+    """Return the row of a schedule, given those of its task by their queues."""
+    if row := rows.get(schedule.queue):
+        return row
+    first_use = min((row.created_at for row in rows.values() if row.queue), default=now)
+    if "" in rows and now < first_use + MIGRATION_MS:
+        return rows[""]._replace(queue=schedule.queue, created_at=now)
+    return _ScheduleRow(schedule.queue, schedule.task, created_at=now)
+
+
+def add_due_runs(session: Session, schedules: Iterable[Schedule]) -> int:
+    """Add a run of each schedule that is due. Return the database's time before that."""
     now, (rows,) = session.read((sql.LIST_SCHEDULES, {}))  # which takes no write lock
-    stored = {row[0]: _ScheduleRow(*row) for row in rows}
-    for task, schedule in schedules.items():
-        row = stored.get(task, _ScheduleRow(task))
-        if row.advance(schedule.timetable, now) != row and (run := _add(session, task, schedule)):
-            session.announce(run.options.queue)
-    return min(each.timetable.find_times(now)[1] for each in schedules.values()) - now
+    stored: dict[str, dict[str, _ScheduleRow]] = {}
+    for row in map(_ScheduleRow._make, rows):
+        stored.setdefault(row.task, {})[row.queue] = row
+    for schedule in schedules:
+        if schedule.timetable or schedule.task in stored:
+            row = _find_row(stored.get(schedule.task, {}), schedule, now)
+            if row.revise(schedule, now) != (row, None) and _add(session, schedule):
+                session.announce(schedule.queue)
+    return now
 
 
-def _add(session: Session, task: str, schedule: Schedule) -> NewJob | None:
-    """Advance the task's row, and add the run of its new time unless that is skipped."""
+def _add(session: Session, schedule: Schedule) -> bool:
+    """Update the schedule's row, and add the run that is due. Return whether there is one."""
 
-    def apply(transaction: Transaction) -> NewJob | None:
-        rows, previous_runs = transaction.results
-        old = _ScheduleRow(*rows[0]) if rows else _ScheduleRow(task)
-        new, run = old.advance(schedule.timetable, transaction.now), None
-        if new == old:
-            return None
-        is_skipped = any(_was_unfinished(each, new.last_time) for each in previous_runs)
-        if new.last_time > old.last_time and not is_skipped:
-            run = _new_run(transaction, schedule, generated_names.name_at(task, new.last_time))
-            new = new._replace(job=run.name)
-        transaction.update_rows(sql.SWAP_SCHEDULE, [(*new, old.last_time, old.versions)])
+    def apply(transaction: Transaction) -> bool:
+        rows = {row.queue: row for row in map(_ScheduleRow._make, transaction.results[0])}
+        old, run = _find_row(rows, schedule, transaction.now), None
+        new, time = old.revise(schedule, transaction.now)
+        if time and _was_unfinished(transaction, new, time):
+            new = new._replace(skipped_time=time)
+        elif time:
+            run = _new_run(transaction, schedule, new.name_run(time))
+            new = new._replace(last_time=time, job=run.name)
+        if new != old:
+            expected = old.last_time, old.skipped_time, old.job or "", old.versions
+            transaction.update_rows(sql.SWAP_SCHEDULE, [(*new, *expected)])
         if run:
             insert_job(transaction, run)
-        elif is_skipped:
-            # If no worker served the task's earlier queue, its run would block all later ones.
-            transaction.execute(sql.MOVE_RUN, {"name": old.job, "queue": schedule.queue})
-        return run
+        return run is not None
 
-    queries = sql.GET_SCHEDULE, sql.GET_PREVIOUS_RUN
-    return transact(session, [(each, {"task": task}) for each in queries], apply)
+    return transact(session, [(sql.LIST_SCHEDULES_OF_TASK, {"task": schedule.task})], apply)
 
 
-def _was_unfinished(run: Row, time: int) -> bool:
+def _was_unfinished(transaction: Transaction, row: _ScheduleRow, time: int) -> bool:
     """A worker with one slot looks at the schedule only after the run has ended, at `due`."""
-    state, due = run
-    return bool(state == "open" or (state != "cancelled" and due > time))
+    runs = transaction.select((sql.GET_RUN, {"name": row.job or "", "queue": row.queue}), 0)
+    return any(state == "open" or (state != "cancelled" and due > time) for state, due in runs)
 
 
 def _new_run(transaction: Transaction, schedule: Schedule, name: str) -> NewJob:

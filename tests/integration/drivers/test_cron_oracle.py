@@ -26,7 +26,7 @@ ZONES = {
 def new_field(rng, field, highest):
     def new_value(value):
         index = value - field.lowest
-        return field.words[index] if index < len(field.words) and rng.random() < 0.3 else value
+        return field.words[index][:3] if index < len(field.words) and rng.random() < 0.3 else value
 
     def new_item():
         first, last = sorted(rng.sample(range(field.lowest, highest + 1), 2))
@@ -54,7 +54,9 @@ class CronOracleTest(unittest.TestCase):
     def test_random_expressions(self):
         rng, count = random.Random(1), 0
         for _ in range(600):
-            expression = " ".join(new_field(rng, field, field.highest) for field in FIELDS)
+            fields = [new_field(rng, field, field.highest) for field in FIELDS]
+            fields[rng.choice([2, 4])] = rng.choice(["*", "*/2"])  # as one day field must be
+            expression = " ".join(fields)
             start = datetime(2027, 1, 1, tzinfo=UTC) + timedelta(seconds=rng.randrange(10**8))
             count += self.compare(expression, start)
         self.assertGreater(count, 550)

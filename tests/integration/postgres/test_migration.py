@@ -208,6 +208,14 @@ class ThirdVersionPrivilegeTest(PrivilegeTest):
     )
 
 
+class FifthVersionPrivilegeTest(PrivilegeTest):
+    release = "0.28.0"
+    queue_table = (
+        "leases_queue, leases_installation, leases_generation, leases_fence, leases_operation, "
+        "leases_effect, leases_event, leases_retention, leases_lock, leases_schedule"
+    )
+
+
 class FourthVersionPrivilegeTest(PrivilegeTest):
     release = "0.27.0"
     queue_table = "leases_queue"

@@ -6,21 +6,27 @@ python3 -m unittest tests.integration.postgres.test_tasks
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from functools import partial
 from unittest import mock
 
 import psycopg
 
-from leasekit import LeaseLost, add, sql
-from leasekit.backends.postgres.session import PostgresTransaction
+from leasekit import LeaseLost, OutcomeUnknown, add, connect, forget, sql
+from leasekit.backends.postgres.session import PostgresSession, PostgresTransaction
+from leasekit.postgres import fresh
+from leasekit.records.tasks import removal
 from leasekit.tasks import Tasks
 from tests.cli import test_prefix
 from tests.integration.support.backend import PostgresMixin, PostgresQueueTestCase
 from tests.queue.tasks import (
     test_adding,
+    test_arguments,
+    test_children,
     test_hooks,
     test_locks,
     test_removal,
     test_schedules,
+    test_unique,
     test_working,
 )
 from tests.queue.tasks.support import TaskTestCase
@@ -56,6 +62,49 @@ class AddTest(PostgresTaskTestCase, test_adding.AddTest):
         self.tasks.work()
         self.assertEqual(self.calls, [("task", "sync"), ("task", "async")])
 
+    def test_connection_must_lead_to_the_database_and_the_schema_of_the_tasks(self):
+        connection = self.connect_application()
+        add()
+        with fresh() as (schema, _):
+            for db in self.url.replace(self.schema, schema), self.folder / "jobs.db":
+                with connect(db) as handle, connection.transaction():
+                    add(db=handle)
+                    task = self.define("task", Tasks(handle)).using(connection=connection)
+                    self.assertRaisesRegex(ValueError, "no worker would run", task.add)
+        with psycopg.connect(dbname="template1") as other:
+            task = self.define("task").using(connection=other)
+            self.assertRaisesRegex(ValueError, "no worker would run", task.add)
+
+    def add_over_a_dropped_connection(self, instead):
+        """Call `instead` with the first try, whose reply is then lost."""
+
+        def lose_reply(session, *query, original=PostgresSession._write_once):
+            instead(partial(original, session, *query))
+            raise OutcomeUnknown
+
+        task = self.define("task")
+        with (
+            mock.patch.object(PostgresSession, "_write_once", lose_reply),
+            mock.patch.object(PostgresSession, "_was_dropped", return_value=True),
+        ):
+            return task.add()
+
+    def test_add_that_was_lost_is_repeated(self):
+        earlier = self.define("earlier").add()
+        self.tasks.work()
+        forget(earlier)
+        name = self.add_over_a_dropped_connection(lambda send: None)
+        self.assertEqual(self.jobs("name"), [(name,)])
+
+    def test_add_whose_job_has_been_removed_is_not_repeated(self):
+        def run_and_remove(send):
+            send()
+            self.tasks.work()
+            forget(before=0)
+
+        self.assertRaises(OutcomeUnknown, self.add_over_a_dropped_connection, run_and_remove)
+        self.assertEqual((self.calls, self.jobs()), (["task"], []))
+
 
 class SelectionTest(PostgresTaskTestCase, test_working.SelectionTest):
     pass
@@ -73,8 +122,46 @@ class HookTest(PostgresTaskTestCase, test_hooks.HookTest):
     pass
 
 
-class RemovalTest(PostgresTaskTestCase, test_removal.RemovalTest):
+class KeptLockTest(PostgresTaskTestCase, test_locks.KeptLockTest):
     pass
+
+
+class HandoverTest(PostgresTaskTestCase, test_locks.HandoverTest):
+    pass
+
+
+class ChildTest(PostgresTaskTestCase, test_children.ChildTest):
+    pass
+
+
+class UniqueTest(PostgresTaskTestCase, test_unique.UniqueTest):
+    pass
+
+
+class ReleaseTest(PostgresTaskTestCase, test_arguments.ReleaseTest):
+    pass
+
+
+class HoldTest(PostgresTaskTestCase, test_working.HoldTest):
+    pass
+
+
+class RemovalTest(PostgresTaskTestCase, test_removal.RemovalTest):
+    def refuse_removal(self, names):
+        self.execute("CREATE TABLE download (job text REFERENCES leases_queue (name))")
+        for name in names:
+            self.execute(f"INSERT INTO download VALUES ('{name}')")
+
+    def test_removal_does_not_wait_for_a_locked_job(self):
+        task, connection = self.define("task", keep=60), self.connect_application()
+        locked, _ = task.add(), task.add()
+        self.tasks.work()
+        self.clock.sleep(120)
+        with connection.transaction():
+            connection.execute("SELECT FROM leases_queue WHERE name = %s FOR SHARE", [locked])
+            with mock.patch.object(removal, "is_transient", side_effect=AssertionError):
+                self.tasks.work()
+        self.assertEqual(self.jobs("name"), [(locked,)])
 
 
 class PrefixTest(PostgresMixin, test_prefix.PrefixTest):
@@ -120,6 +207,27 @@ class RaceTest(PostgresTaskTestCase):
         self.define("rival", lock="lock").add()
         with self.before_the_first_commit(lambda: self.claim("holder")):
             self.assertEqual(self.claim("rival"), [])
+
+    def test_parent_is_not_taken_over_between_the_check_and_the_insert_of_its_child(self):
+        def add_child(held):
+            self.expire_leases()
+            with self.before_the_first_commit(lambda: self.calls.extend(self.claim("parent"))):
+                child.add()
+
+        child = self.define("child")
+        self.define("parent", action=add_child).add()
+        self.tasks.work()
+        self.assertEqual(self.calls, ["parent", "child"])
+
+    def test_unique_job_that_commits_after_the_claim_gets_its_own_run(self):
+        task, connection = self.define("task", unique=True), self.connect_application()
+        add()
+        with connection.transaction():
+            task.using(connection=connection).add()
+            task.add()
+            self.tasks.work()
+        self.tasks.work()
+        self.assertEqual(self.calls, ["task"] * 2)
 
     def test_two_workers_that_find_a_time_due_add_one_run(self):
         def run_and_remove():

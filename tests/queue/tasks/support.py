@@ -36,13 +36,21 @@ class TaskTestCase(QueueTestCase):
 
         return (tasks or self.tasks).task(name=name, **options)(function)
 
-    def claim(self, *task_names, slots=1, store=None, grace_ms=0):
+    def claim(self, *task_names, slots=1, store=None, grace_ms=0, profile=""):
         """Claim jobs as a worker would that then dies or stalls, and return their names."""
         transition = partial(transitions.claim, worker="other:1", max_attempts=5, ttl_ms=600_000)
-        selection = Selection(dict.fromkeys(task_names, JobRules(5)))
+        selection = Selection(dict.fromkeys(task_names, JobRules(5)), profile)
         request = ClaimRequest(transition, slots, grace_ms=grace_ms, selection=selection)
         step = (store or JobStore(self.session())).complete_and_claim([], request)
         return [claim.job.name for claim in step.claims]
+
+    def work_now(self, tasks=None, **options):
+        """Run the jobs that are due."""
+        return (tasks or self.tasks).work(wait=False, **options)
+
+    def keys(self, task):
+        """Return the argument of each call of a task."""
+        return [call[1] for call in self.calls if call[0] == task]
 
     def states(self):
         return [state for (state,) in self.jobs("state")]

@@ -1,16 +1,17 @@
 """Define tasks, and add their jobs."""
 
 import asyncio
-import contextvars
 import os
 import sqlite3
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from datetime import UTC, datetime, timedelta, timezone
 from unittest import mock
 
-from leasekit import JobConflict, Retry, add, hold, result, status
+from leasekit import JobConflict, Retry, add, cancel, coroutines, forget, result, status
 from leasekit.queue import api
 from leasekit.tasks import Tasks
 from leasekit.testing import check_replay, reset, run_job
@@ -49,6 +50,8 @@ class DefinitionTest(TaskTestCase):
             {"queue": ""},
             {"priority": 2**31},
             {"attempts": 0},
+            {"backoff": ()},
+            {"backoff": (1, -1)},
             {"limit": 0},
             {"keep": -1},
             {"lock": ""},
@@ -62,23 +65,52 @@ class DefinitionTest(TaskTestCase):
             {"cron": "* * * *"},
             {"cron": "* * * * *", "timezone": "Europe/Nowhere"},
             {"cron": "* * * * *", "timezone": "../etc"},
+            {"cron": "* * * * *", "timezone": "EST"},
+            {"cron": "* * * * *", "timezone": "MST"},
+            {"cron": "* * * * *", "timezone": timezone(timedelta(hours=1), "CET")},
+            {"cron": "* * * * *", "timezone": timezone(timedelta(0), "GMT")},
         ):
             with self.subTest(options), self.assertRaises(ValueError):
                 self.tasks.task(**options)(greet)
+        self.tasks.task(cron="@daily", timezone=UTC)
 
     def test_unsuitable_functions_fail_at_the_decorator(self):
         def generator(held):
             yield
 
-        def without_held(user_id: int, force: bool = False):
-            pass
-
-        self.assertRaisesRegex(TypeError, "Held", self.tasks.task, without_held)
-        for function in "mail", generator, lambda: 0, lambda *all: 0, lambda held, *args: 0:
+        for function in "mail", generator, lambda *all: 0, lambda *, held: 0, lambda _, *args: 0:
             with self.subTest(function):
                 self.assertRaises(TypeError, self.tasks.task, function)
-        with self.assertRaisesRegex(TypeError, "'name'; a scheduled run gets no arguments"):
+        with self.assertRaisesRegex(TypeError, "a scheduled run gets no arguments.*'name'"):
             self.tasks.task(every=60)(greet)
+
+    def test_new_definition_of_a_top_level_function_replaces_its_task(self):
+        cell = {"tasks": self.tasks, "__name__": "notebook"}
+        for version in 1, 2:
+            exec(f"@tasks.task\ndef report(): return {version}", cell)
+        name = cell["report"].add()
+        self.tasks.work()
+        self.assertEqual(result(name), 2)
+        for source in (
+            "@tasks.task(name='report')\ndef other(): pass",
+            "for _ in 1, 2:\n    @tasks.task\n    def looped(): pass",
+            "def make():\n    @tasks.task\n    def made(): pass\nmake(), make()",
+            "@tasks.task\n@tasks.task\ndef stacked(): pass",
+            "tasks.task(lambda: 1), tasks.task(lambda: 2)",
+            "__name__ = 'another module'\n@tasks.task\ndef report(): pass",
+        ):
+            with self.subTest(source):
+                self.assertRaisesRegex(ValueError, "already a task", exec, source, cell)
+
+    def test_stacked_decorators_make_a_task_each_and_lose_no_lock(self):
+        async def function():
+            return "ran"
+
+        inner = self.tasks.task(name="inner", lock="lock")(function)
+        names = inner.add(), self.tasks.task(name="outer", lock="lock")(inner).add()
+        self.tasks.work()
+        self.assertEqual(list(map(result, names)), ["ran"] * 2)
+        self.assertRaisesRegex(ValueError, "has the lock", self.tasks.task(name="free"), inner)
 
     def test_call_runs_the_function_only_with_a_held(self):
         task = self.tasks.task(greet)
@@ -122,6 +154,49 @@ class AddTest(TaskTestCase):
             [("given", "mail", 7, True), (other, "mail", 7, False)],
         )
 
+    def test_using_sets_a_time_and_a_priority(self):
+        task, at = self.define("task", priority=7), datetime(2100, 1, 2, 3, 4, 5, 6000, UTC)
+        task.using(delay=60).using(at=at, priority=0).add("later")
+        task.using(at=at).using(at=datetime(1960, 1, 1, tzinfo=UTC)).add("past")
+        self.assertEqual(self.jobs("priority, due"), [(0, 4102542245006), (7, 0)])
+        self.work_now()
+        self.assertEqual(self.keys("task"), ["past"])
+
+    def test_using_refuses_an_unclear_time(self):
+        using = self.define("task").using
+        self.assertRaisesRegex(ValueError, "at=", using, delay=1.8e9)
+        self.assertRaisesRegex(
+            ValueError, "time zone", using, at=datetime.now(UTC).replace(tzinfo=None)
+        )
+        self.assertRaisesRegex(ValueError, "100 years", using, at=datetime.max.replace(tzinfo=UTC))
+        self.assertRaisesRegex(ValueError, "not both", using, delay=1, at=datetime.now(UTC))
+        self.assertRaises(TypeError, using, at=1.8e9)
+        self.assertRaises(TypeError, using, priority="high")
+
+    def test_cancelled_name_gets_no_new_time_until_it_is_forgotten(self):
+        task = self.define("task").using(name="remind")
+        cancel(task.using(delay=3600).add())
+        for options in {"delay": 0}, {"at": datetime.now(UTC)}:
+            self.assertRaisesRegex(JobConflict, "`forget`", task.using(**options).add)
+        task.add()
+        forget("remind")
+        task.using(delay=0).add()
+        self.assertEqual(self.states(), ["open"])
+
+    def test_only_a_retry_passes_a_cancelled_name(self):
+        def add_and_cancel(held):
+            cancel(task.add())
+            if held.epoch == 1:
+                raise Retry(after=0)
+
+        task = self.define("task").using(name="remind", delay=3600)
+        parent = self.define("parent", action=add_and_cancel)
+        parent.add()
+        second = parent.using(delay=1).add()
+        with self.assertLogs("leasekit"):
+            self.assertEqual(self.tasks.work(), [second])
+        self.assertEqual(self.states(), ["done", "given up", "cancelled"])
+
     def test_given_name_is_added_once_and_only_for_one_task(self):
         first, second = self.define("first"), self.define("second")
         add("plain", payload={})
@@ -146,48 +221,41 @@ class AddTest(TaskTestCase):
         self.tasks.work()
         self.assertEqual((self.calls, self.jobs("lock_name")), ([("task", "kept")], [("kept",)]))
 
-    def test_job_cannot_add_one_that_its_retry_would_add_again(self):
-        child = self.define("child")
-        name = self.define("parent", action=lambda held: child.add()).add()
-        with self.assertLogs("leasekit"):
-            self.assertEqual(self.tasks.work(), [name])
-        self.assertEqual(self.calls, ["parent"])
-        self.assertIn("using(name=...)", status(name).jobs[0].reason)
-        with self.assertRaisesRegex(ValueError, "second job"), hold("once", once=True):
-            asyncio.run(child.add_async())
-        self.assertEqual(self.jobs("task"), [("parent",)])
-
-    def test_job_adds_one_with_a_name_in_a_step_or_on_purpose(self):
-        child = self.define("child")
-
-        def add_children(held):
-            child.using(name="named").add("named")
-            held.effect("add", lambda key: child.add("in a step"))
-            if self.calls.count("parent") == 1:
-                raise Retry(after=0)
-
-        self.define("parent", action=add_children).add()
-        self.define("skipper", action=lambda held: held.allow_skipping() or child.add("any")).add()
-        with hold("recurring"):
-            child.add("in a hold")
-        self.assertEqual(self.tasks.work(), [])
-        keys = [call[1] for call in self.calls if call[0] == "child"]
-        self.assertCountEqual(keys, ["named", "in a step", "any", "in a hold"])
-        self.assertEqual(self.calls.count("parent"), 2)
-
-    def test_context_that_outlives_its_work_adds_a_job(self):
-        with hold("once", once=True):
-            context = contextvars.copy_context()
-        context.run(self.define("child").add)
-        self.assertEqual(self.jobs("task"), [("child",)])
-
     @sqlite_only
-    def test_work_adds_a_job_in_its_own_transaction(self):
-        child = self.define("child")
-        add()
-        with hold("once", once=True), closing(sqlite3.connect(self.db)) as connection, connection:
-            child.using(connection=connection).add()
-        self.assertEqual(self.jobs("task"), [("child",)])
+    def test_connection_must_lead_to_the_database_of_the_tasks(self):
+        def add_job(task):
+            with connection:
+                return task.using(connection=connection).add()
+
+        connection, task = self.connect_application(), self.define("task")
+        self.assertRaisesRegex(ValueError, "no worker would run", add_job, task)
+        add(db=self.folder / "shop.db")
+        self.assertRaisesRegex(ValueError, "no worker would run", add_job, task)
+        run_job(lambda held: add_job(task))  # whose temporary database is not the program's
+        with mock.patch.dict(os.environ, LEASES_DB=""):
+            add_job(task)
+        self.assertEqual(status(db=self.folder / "shop.db").counts["waiting"], 2)
+
+    @slow
+    @sqlite_only
+    def test_coroutines_do_not_wait_out_an_outage_one_after_another(self):
+        def fail_slowly(*_):
+            self.calls.append("tried")
+            threading.Event().wait(0.1)
+            raise sqlite3.OperationalError("database is locked")
+
+        async def add_all(add_one):
+            asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(4))
+            return await asyncio.gather(*(add_one("x") for _ in range(100)), return_exceptions=True)
+
+        for module in "backends.pool", "queue.shared_threads":
+            self.enterContext(mock.patch(f"leasekit.{module}.BUSY_TIMEOUT_SECONDS", 0.05))
+        self.enterContext(mock.patch.object(api, "add_jobs", fail_slowly))
+        for add_one in self.define("task").add_async, coroutines.add:
+            self.calls.clear()
+            errors = asyncio.run(add_all(add_one))
+            self.assertEqual({type(error) for error in errors}, {sqlite3.OperationalError})
+            self.assertLess(len(self.calls), 20)
 
     def test_add_async_leaves_the_event_loop_free(self):
         def add_jobs(*arguments, original=api.add_jobs):

@@ -92,6 +92,18 @@ class HookTest(TaskTestCase):
         self.tasks.work()
         self.assertEqual((len(self.hooks), self.states()), (2, ["cancelled", "done"]))
 
+    def test_hook_without_its_own_queue_uses_that_of_the_failed_job(self):
+        self.define("task", Tasks(), queue="old").add()
+        for name, queue in ("hook", None), ("own", "default"):
+            self.tasks.task(name=name, queue=queue)(lambda name, state, reason, arguments: None)
+        self.define("task", action=give_up, queue="new", on_give_up="hook")
+        self.define("other", action=give_up, queue="new", on_give_up="own").add()
+        self.tasks.work(queues=["old", "new"])
+        self.assertCountEqual(
+            self.jobs("task, queue, state")[2:],
+            [("hook", "old", "done"), ("own", "default", "open")],
+        )
+
     def test_hook_triggers_no_hook(self):
         self.fail_without_running_the_hook(action=give_up, on_give_up="hook")
         self.tasks.work()

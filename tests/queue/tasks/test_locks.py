@@ -3,9 +3,10 @@
 import threading
 from collections import Counter
 from contextlib import suppress
+from itertools import pairwise
 from unittest import mock
 
-from leasekit import LeaseLost, Retry, cancel, history, hold, sql, status
+from leasekit import LeaseLost, Retry, cancel, forget, history, hold, retry, sql, status
 from leasekit.records.jobs import store
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.tasks.locks import change_lock
@@ -92,6 +93,7 @@ class LockTest(TaskTestCase):
         self.assertEqual(self.claim("holder", "unserved", "task", slots=9), [holder])
         cancel(first)
         self.assertEqual(self.holders(), [("lock", holder)])
+        self.expire_leases()
         cancel(holder)
         self.assertEqual(self.holders(), [])
         self.tasks.work()
@@ -138,8 +140,8 @@ class LockTest(TaskTestCase):
         self.define("task", Tasks(), lock="old").add(2)
         self.define("task", lock="user/{key}", attempts=1)
         self.tasks.task(lock="user/{key}", attempts=1)(coroutine)
-        self.define("release", action=lambda held: cancel(holder), priority=-1).add()
-        (holder,) = self.claim("holder")
+        self.define("release", action=lambda held: self.expire_leases(), priority=-1).add()
+        self.claim("holder")
         self.tasks.work()
         self.assertEqual(self.calls, [("task", 2), "release", ("task", 1), ("coroutine", 1)])
         self.assertEqual((self.states()[1:], self.holders()), (["done"] * 4, []))
@@ -166,6 +168,14 @@ class LockTest(TaskTestCase):
         with hold("name") as held:
             self.assertRaisesRegex(RuntimeError, "requires the lock 'user/1'", inner, held, 1)
         self.assertEqual(self.calls, [("inner", 1)] * 2)
+
+    def test_direct_call_without_a_held_requires_the_lock_of_the_running_job(self):
+        inner = self.tasks.task(name="inner", lock="user/{key}")(lambda key: key)
+        task = self.tasks.task(name="outer", lock="user/{key}", attempts=1)(lambda key: inner(1))
+        task.add(1)
+        refused = task.add(2)
+        self.assertEqual(self.tasks.work(), [refused])
+        self.assertRaisesRegex(RuntimeError, "requires the lock 'user/1'", inner, 1)
 
     def test_locks_do_not_share_names_with_holds_or_jobs(self):
         self.define("task", lock="name").using(name="job").add()
@@ -215,3 +225,127 @@ class LockTest(TaskTestCase):
         self.define("rival", lock="lock")
         self.tasks.work(concurrency=2)
         self.assertEqual(self.calls, ["stalled", "rival"])
+
+
+class KeptLockTest(TaskTestCase):
+    """`cancel` or a timeout ends the attempt of a function that is still running."""
+
+    def test_lock_is_kept_until_the_function_returns(self):
+        def cancel_itself(held):
+            cancel(held.name)
+            forget(held.name)
+            self.calls.append(self.claim("rival"))
+
+        self.define("holder", action=cancel_itself, lock="lock").add()
+        rival = self.define("rival", Tasks(), lock="lock").add()
+        self.tasks.work()
+        self.assertEqual((self.calls, self.claim("rival")), (["holder", []], [rival]))
+
+    def test_lock_is_kept_for_one_ttl_even_from_the_same_job(self):
+        name = self.define("task", lock="lock").add()
+        self.claim("task")
+        self.clock.sleep(500)
+        cancel(name)
+        retry(name)
+        self.clock.sleep(590)
+        self.assertEqual(self.claim("task"), [])
+        self.clock.sleep(20)
+        self.assertEqual(self.claim("task"), [name])
+
+    def test_row_that_was_kept_for_a_dead_worker_is_removed(self):
+        name = self.define("task", lock="lock").add()
+        self.claim("task")
+        cancel(name)
+        for seconds, count in (590, 1), (20, 0):
+            self.clock.sleep(seconds)
+            self.tasks.work()
+            self.assertEqual(self.rows("SELECT count(*) FROM leases_lock"), [(count,)])
+
+    @slow
+    def test_lock_outlasts_the_limit_until_the_function_returns(self):
+        def overrun(held):
+            self.wait_until(lambda: self.states()[-2] == "given up")
+            self.calls.append(self.claim("rival"))
+            has_looked.set()
+
+        has_looked = threading.Event()
+        wait = self.define(
+            "wait",
+            action=lambda held: (
+                has_looked.wait(TIMEOUT_SECONDS) and self.wait_until(lambda: self.claim("rival"))
+            ),
+            limit=None,
+        )
+        holder = self.define("holder", action=overrun, lock="lock", limit=0.01, attempts=1)
+        rival = self.define("rival", Tasks(), lock="lock")
+        wait.add()
+        name = holder.add()
+        rival.add()
+        self.assertEqual(self.tasks.work(concurrency=2, ttl=600), [name])
+        self.assertEqual((self.calls[-1], self.jobs("attempts")[-1]), ([], (1,)))
+
+
+class HandoverTest(TaskTestCase):
+    """A worker has a backlog for a lock, and one with another profile has a job for it too."""
+
+    def drain_backlog(self, between_jobs):
+        def run(held):
+            between_jobs(len(self.calls))
+            times.append(self.clock.offset_ns / 10**9)
+
+        times, bulk = [], self.define("bulk", action=run, lock="lock")
+        for key in range(4):
+            bulk.add(key)
+        self.others = Tasks()
+        self.define("urgent", self.others, lock="lock").add()
+        self.tasks.work()
+        return times
+
+    def test_waiting_worker_gets_the_next_turn(self):
+        def run_others(seconds, sleep=self.clock.sleep):
+            with mock.patch.object(self.clock, "sleep", sleep):
+                self.others.work()
+
+        def look(count):
+            if count == 1:  # as a worker that has the same tasks
+                self.claim("urgent", profile=profile)
+
+        self.others = Tasks()
+        self.define("urgent", self.others, lock="lock")
+        worker = self.others._new_worker(None, 1, False, None, 30)
+        worker._serve()
+        profile = worker.settings.selection.profile
+        with mock.patch.object(self.clock, "sleep", run_others):
+            self.drain_backlog(look)
+        self.assertEqual(self.calls[:3], [("bulk", 0), "urgent", ("bulk", 1)])
+
+    def test_job_that_is_already_set_aside_reserves_the_lock_again(self):
+        def look(count):
+            self.assertEqual(self.claim("urgent", profile="other"), [])
+
+        times = self.drain_backlog(look)
+        self.assertEqual([round(later - earlier) for earlier, later in pairwise(times)], [1] * 3)
+
+    def test_dead_worker_delays_the_others_once(self):
+        times = self.drain_backlog(
+            lambda count: count == 1 and self.claim("urgent", profile="dead")
+        )
+        self.assertEqual([round(later - earlier) for earlier, later in pairwise(times)], [1, 0, 0])
+
+    def test_lock_waits_longer_for_a_worker_whose_slots_were_busy(self):
+        def look(count):
+            if count == 1:
+                store = JobStore(self.session())
+                self.claim("nothing", store=store)
+                self.clock.sleep(2)
+                self.claim("urgent", store=store, profile="busy")
+
+        first, second, *_ = self.drain_backlog(look)
+        self.assertEqual(round(second - first), 4)
+
+    def test_workers_with_one_profile_hand_nothing_over(self):
+        task = self.define("task", lock="lock")
+        task.add(), task.add()
+        self.claim("task", profile="same")
+        self.claim("task", profile="same")
+        self.assertEqual(self.rows("SELECT next_profile FROM leases_lock"), [(None,)])

@@ -1,13 +1,20 @@
 """Jobs with generated names are removed whole, and that admits no stale worker."""
 
+import itertools
 import math
+from contextlib import suppress
 from unittest import mock
 
 from leasekit import LeaseLost, add, cancel, forget, hold, sql
+from leasekit.queue.tasks.cleaner import Cleaner
+from leasekit.records.leases.statements import RAISE_FLOOR
+from leasekit.records.tasks import removal
 from leasekit.records.tasks import sql as task_sql
 from leasekit.tasks import Tasks
+from leases import reconcile
 from tests.queue.tasks.support import TaskTestCase, fail
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
 
 DAY = 86400
 TABLES = "lease", "sink", "leases_queue", "leases_generation", "leases_effect", "leases_lock"
@@ -42,9 +49,8 @@ class RemovalTest(TaskTestCase):
         self.clock.sleep(1000 * DAY)
         self.tasks.work()
         self.assertEqual(self.jobs("task"), [("scheduled",)])
-        self.tasks._definitions["scheduled"] = self.tasks._definitions["scheduled"]._replace(
-            timetable=None
-        )
+        self.tasks = Tasks(keep=DAY / 2)
+        self.define("scheduled")
         self.clock.sleep(DAY)
         self.tasks.work()
         self.assertEqual(self.count_rows(), 0)
@@ -158,7 +164,103 @@ class RemovalTest(TaskTestCase):
             self.tasks.work()
             self.assertEqual(self.calls[-1], "refused")
             self.assertEqual(self.states(), ["cancelled"] * is_added_again)
-            self.assertEqual(self.count_rows(), 3 * is_added_again)
+            self.assertEqual(self.count_rows(), 5 if is_added_again else 2)  # the epochs stay
+
+    def test_sink_still_rejects_the_handler_of_a_removed_job(self):
+        def stall(held):
+            if len(self.calls) == 1:
+                supersede(held.name)
+                forget(held.name)
+                with self.tables() as (_, sink):
+                    self.calls.append(str(sink.write(held.name, held.epoch, "value")))
+
+        def take_over(name):
+            self.expire_leases()
+            self.tasks.work()
+
+        def restore(name):
+            with self.tables() as (table, sink):
+                reconcile(table, sink)
+            self.execute(RAISE_FLOOR)
+            self.tasks.work()
+            self.clock.sleep(1)  # until the new epoch is in the past
+
+        task = self.define("task", action=stall)
+        for supersede in cancel, take_over, restore:  # noqa: B007  # `stall` calls it
+            self.calls.clear()
+            task.add()
+            self.tasks.work()
+            self.assertEqual((self.calls[-1], self.jobs()), ("stale", []))
+
+    def test_job_that_is_added_after_a_restore_leaves_no_row(self):
+        add()
+        self.execute(RAISE_FLOOR)
+        name = self.define("task").add()
+        self.tasks.work()
+        self.clock.sleep(1)
+        forget(name)
+        self.assertEqual(self.count_rows(), 1)  # the floor
+
+    def test_worker_removes_jobs_only_in_its_own_queues(self):
+        others = Tasks(keep=math.inf)
+        self.define("task", others, queue="billing").add()
+        self.define("task", queue="shop", keep=0).add()
+        for tasks in others, self.tasks, self.tasks:
+            tasks.work()
+        self.assertEqual(self.jobs("queue"), [("billing",)])
+
+    def refuse_removal(self, names):
+        listed = ", ".join(f"'{name}'" for name in names)
+        self.execute(
+            f"CREATE TRIGGER kept BEFORE DELETE ON leases_queue WHEN old.name IN ({listed}) "
+            "BEGIN SELECT raise(ABORT, 'referenced'); END"
+        )
+
+    def test_removal_skips_the_jobs_that_it_cannot_delete(self):
+        task = self.define("task", keep=60)
+        names = [task.add() for _ in range(7)]
+        self.tasks.work()
+        self.refuse_removal(names[2:4])
+        self.clock.sleep(120)
+        new = task.add()
+        with mock.patch.object(removal, "warn_once") as warn:
+            self.tasks.work()
+        self.assertEqual([name for (name,) in self.jobs("name")], [*names[2:4], new])
+        self.assertIn("keep=math.inf", warn.call_args.args[0])
+
+    @slow
+    @sqlite_only
+    def test_pass_reads_neither_other_jobs_nor_a_skipped_one_again(self):
+        def count_steps(cleaner):
+            steps = itertools.count()
+            session._db.connection.set_progress_handler(lambda: next(steps) < 0, 10)
+            while cleaner.remove_old_jobs(session) == 0:
+                pass
+            return next(steps)
+
+        def measure(count):
+            """Add jobs that must stay, of each kind."""
+            with suppress(InterruptedError), hold(f"parent {count}", once=True):
+                for key in range(count):
+                    task.add(key)
+                raise InterruptedError
+            self.tasks.work()
+            for key in range(count):
+                cancel(task.add(key))
+                task.using(delay=DAY).add(key)
+            self.clock.sleep(10)
+            cleaner = Cleaner()
+            cleaner.serve(self.tasks._catalog.tasks.values(), ["default"])
+            steps = count_steps(cleaner), count_steps(cleaner)
+            self.execute("UPDATE leases_queue SET state = 'cancelled' WHERE state = 'open'")
+            return steps
+
+        task = self.define("task", keep=0)
+        add()
+        session = self.session()
+        (full, between), (larger_full, larger_between) = measure(20), measure(180)
+        self.assertLess(larger_full, 12 * full)
+        self.assertLess(larger_between, 2 * between)
 
     def test_name_that_ends_in_a_time_is_an_ordinary_one(self):
         with hold("home/@20270108T030000Z") as held:

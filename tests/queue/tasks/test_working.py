@@ -1,12 +1,17 @@
 """Which jobs a worker of tasks takes, and how it runs them."""
 
 import asyncio
+import os
+import re
 import signal
 import threading
 import unittest
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from datetime import timedelta
+from unittest import mock
 
-from leasekit import add, history, result, status
+from leasekit import Retry, add, coroutines, history, hold, result, status
+from leasekit.records.leases import grants
 from leasekit.tasks import Tasks
 from tests.queue.tasks.support import TaskTestCase, fail
 from tests.support.holds import TIMEOUT_SECONDS
@@ -21,7 +26,10 @@ class SelectionTest(TaskTestCase):
         self.define("later", others).using(delay=3600).add()
         add("plain")
         self.define("mail").add()
-        self.tasks.work()
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.tasks.work()
+        named = [re.search("task '(.*)' in queue", line)[1] for line in logs.output]
+        self.assertCountEqual(named, ["mai", "ail", "mail mail"])
         self.assertEqual(self.states(), ["open"] * 5 + ["done"])
         self.work(lambda held: None)
         self.assertEqual(self.states(), ["open"] * 4 + ["done"] * 2)
@@ -58,6 +66,54 @@ class SelectionTest(TaskTestCase):
         self.assertEqual(self.tasks.work(), names)
         self.assertEqual(self.jobs("state, attempts"), [("given up", n) for n in (1, 2, 3)])
 
+    def test_backoff_sets_the_delays_and_repeats_the_last(self):
+        def list_delays(name):
+            self.clock.sleep(4000)
+            self.work_now()
+            return round(status(name).jobs[0].seconds, -1)
+
+        for backoff, expected in ((30, timedelta(minutes=5)), [30, 300, 300]), (70, [70] * 3):
+            name = self.define(f"{backoff}", action=fail, backoff=backoff).add()
+            with self.assertLogs("leasekit", "WARNING") as logs:
+                self.assertEqual([list_delays(name) for _ in expected], expected)
+            self.assertIn(f"retrying in {expected[-1]} s", logs.output[-1])
+
+    def test_backoff_applies_after_a_crash(self):
+        name = self.define(
+            "task", action=lambda held: self.jobs("due - ready_at"), backoff=900
+        ).add()
+        self.tasks.work()
+        self.assertAlmostEqual(result(name)[0][0] / 1000, 900, delta=60)
+
+    def test_worker_without_wait_runs_only_what_is_due(self):
+        def add_child_after_a_pause(held):
+            if held.epoch == 1:
+                raise Retry(after=0)
+            task.add("child")
+
+        task = self.define("task")
+        task.add("elsewhere")
+        self.claim("task")
+        task.using(delay=60).add("delayed")
+        self.define("failing", action=fail, backoff=60).add()
+        self.define("parent", action=add_child_after_a_pause).add()
+        self.work_now()
+        self.assertEqual(self.calls, ["failing", "parent", "parent", ("task", "child")])
+        self.assertLess(self.clock.offset_ns, 10**9)
+        self.assertRaises(ValueError, self.work_now, forever=True)
+
+    def test_around_of_the_tasks_is_the_default(self):
+        def note(text):
+            return lambda held: nullcontext(self.calls.append(text))
+
+        self.tasks = Tasks(around=note("default"))
+        task = self.define("task")
+        for around in None, note("own"):
+            task.add()
+            self.tasks.work(around=around)
+        self.assertEqual(self.calls, ["default", "task", "own", "task"])
+        self.assertRaises(TypeError, Tasks, around=lambda: None)
+
     def test_crashed_job_does_not_run_beside_another_tasks_last_attempt(self):
         def wait_for_company(held):
             running.append(held.name)
@@ -83,6 +139,79 @@ class SelectionTest(TaskTestCase):
         self.assertEqual(self.tasks.work(), [name])
         self.assertIn("timed_out", [event.event for event in history(name)])
         self.assertEqual(self.jobs("state, result"), [("given up", None), ("done", "false")])
+
+
+class LateTaskTest(TaskTestCase):
+    """A job imports a module that defines tasks."""
+
+    def run_with_import(self, define, **options):
+        self.define("import", action=lambda held: self.calls.append(define().add())).add()
+        self.tasks.work(**options)
+        return status(self.calls[1]).jobs[0]
+
+    def test_worker_serves_a_new_task_in_a_new_queue(self):
+        job = self.run_with_import(lambda: self.define("late", queue="new"))
+        self.assertEqual(job.state, "done")
+
+    def test_worker_starts_an_event_loop_for_a_late_coroutine(self):
+        async def late():
+            return "ran"
+
+        job = self.run_with_import(lambda: self.tasks.task(late), concurrency=2)
+        self.assertEqual(result(job.name), "ran")
+
+    @slow
+    def test_worker_starts_its_watchdog_for_a_late_limit(self):
+        def overrun(held):
+            self.wait_until(lambda: self.states()[-1] == "given up")
+            self.calls.append("recorded")
+
+        self.run_with_import(lambda: self.define("late", action=overrun, limit=0.01, attempts=1))
+        self.assertEqual(self.calls[-1], "recorded")
+
+    def test_worker_names_a_task_that_it_leaves_when_it_exits(self):
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            job = self.run_with_import(lambda: self.define("late", on_give_up="missing"))
+        self.assertEqual(job.state, "waiting")
+        self.assertIn("names no task: 'missing'", logs.output[0])
+
+
+class HoldTest(TaskTestCase):
+    def test_hold_uses_the_workers_database_without_the_variable(self):
+        async def coroutine():
+            async with coroutines.hold("async"):
+                pass
+
+        def function():
+            with hold("sync"):
+                pass
+
+        self.tasks = Tasks(db=os.environ["LEASES_DB"])
+        for each in function, coroutine:
+            self.tasks.task(attempts=1)(each).add()
+        with mock.patch.dict(os.environ, LEASES_DB=""):
+            self.assertEqual(self.tasks.work(), [])
+        self.assertEqual([len(history(name)) for name in ("sync", "async")], [2, 2])
+
+    def run_after_a_crash(self, owner):
+        """Return the job's state, if that owner has its hold."""
+
+        def publish(held):
+            with hold("file"):
+                pass
+
+        name = self.define("task", action=publish, attempts=2).add()
+        self.claim("task")
+        self.expire_leases()
+        grants.claim(self.session(), "file", owner, 3000, is_recorded=False)
+        self.tasks.work()
+        return status(name).jobs[0].state, len(self.calls)
+
+    def test_job_waits_for_the_hold_of_its_dead_attempt(self):
+        self.assertEqual(self.run_after_a_crash("other:1"), ("done", 2))
+
+    def test_hold_of_another_worker_fails_the_attempt(self):
+        self.assertEqual(self.run_after_a_crash("other:12"), ("given up", 1))
 
 
 class CoroutineTest(TaskTestCase):

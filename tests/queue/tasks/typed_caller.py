@@ -23,7 +23,27 @@ async def add_jobs() -> None:
     assert_type(welcome.add(user_id=42), str)
     assert_type(await fetch.using(delay=60).add_async(url="/"), str)
     run_job(welcome, payload={"user_id": 42})
-    welcome.add()  # type: ignore[call-arg]
-    welcome.add(user_id="42")  # type: ignore[arg-type]
-    welcome.using(name="welcome/42").add(user=42)  # type: ignore[call-arg]
-    await fetch.add_async(url=1)  # type: ignore[arg-type]
+    welcome.add()  # type: ignore[call-overload]
+    welcome.add(user_id="42")  # type: ignore[call-overload]
+    welcome.using(name="welcome/42").add(user=42)  # type: ignore[call-overload]
+    await fetch.add_async(url=1)  # type: ignore[call-overload]
+
+
+@tasks.task
+def resize(path: str, width: int = 100) -> int:
+    return width
+
+
+@tasks.task(unique=True, backoff=(30, 300))
+def reindex(page: int) -> None: ...
+
+
+def call_both_forms(held: Held) -> None:
+    assert_type(resize("a.png"), int)
+    resize.add("a.png", width=5)
+    reindex.add(1)
+    run_job(resize, payload={"path": "a.png"})
+    resize.add(width=5)  # type: ignore[call-arg]
+    reindex.add("1")  # type: ignore[arg-type]
+    reindex(held)  # type: ignore[arg-type]
+    welcome(1)  # type: ignore[call-arg, arg-type]

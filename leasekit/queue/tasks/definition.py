@@ -1,0 +1,95 @@
+"""A task's function and options, and the jobs that follow from them."""
+
+import inspect
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from leasekit.queue.tasks.arguments import TaskSignature, digest, shorten_lock
+from leasekit.records import generated_names
+from leasekit.records.jobs.new_jobs import JobOptions, NewJob
+from leasekit.records.jobs.transitions import Origin
+lazy from leasekit.records.tasks.schedules import Timetable
+
+
+class Definition(NamedTuple):
+    """A function with the validated arguments of its decorator."""
+
+    name: str
+    function: Callable[..., Any]
+    signature: TaskSignature
+    queue: str
+    has_own_queue: bool  # otherwise, its jobs as a hook go to the queue of the failed job
+    priority: int
+    max_attempts: int
+    backoff_ms: Sequence[int]  # empty for the default
+    limit_seconds: float | None
+    is_unique: bool
+    timetable: Timetable | None
+    on_give_up: str | None  # the name of a task
+    keep_seconds: float
+
+    def new_options(self, arguments: Mapping[str, object], origin: Origin | None) -> JobOptions:
+        """Return those of a job. Raise TypeError or ValueError if it cannot be stored."""
+        payload = self.signature.encode(arguments)
+        task = self.name, self.find_lock(arguments), origin and origin.value
+        return JobOptions(self.queue, self.priority, 0, payload, *task, self._find_key(arguments))
+
+    def new_run(self, name: str) -> NewJob:
+        """Return a run of the task's schedule."""
+        options = self.new_options({}, Origin.GENERATED)
+        return NewJob(name, options._replace(lock=self.find_lock({}, name)))
+
+    def may_have_lock(self) -> bool:
+        """Return whether `find_lock` can return one."""
+        return bool(self.signature.lock or self.is_unique or self.timetable)
+
+    def find_lock(self, arguments: Mapping[str, object], job_name: str = "") -> str | None:
+        """Return a job's lock. The task's own also keeps equal jobs and scheduled runs apart."""
+        if self.signature.lock:
+            return self.signature.find_lock(arguments)
+        if self.is_unique:
+            return shorten_lock(f"unique {self.name} {self._find_key(arguments)}")
+        if job_name and self.timetable and generated_names.is_scheduled(job_name):
+            return shorten_lock(f"schedule of {self.name} in {self.queue}")
+        return None
+
+    def _find_key(self, arguments: Mapping[str, object]) -> str | None:
+        if not self.is_unique:
+            return None
+        return digest(self.queue, self.name, self.signature.omit_defaults(arguments))
+
+
+class Catalog:
+    """The definitions of one registry. Any thread can use it.
+
+    Attributes:
+        tasks: The definitions by name. Each change replaces the mapping, which a worker notices.
+    """
+
+    def __init__(self) -> None:
+        self.tasks: Mapping[str, Definition] = {}
+        self._lock = threading.RLock()
+
+    def add(self, new: Definition) -> None:
+        """Register a task. Raise ValueError if another has its name."""
+        with self._lock:
+            old = self.tasks.get(new.name)
+            if old and not _is_redefinition(old.function, new.function):
+                raise ValueError(
+                    f"there is already a task named {new.name!r}; pass another as name="
+                )
+            self.tasks = {**self.tasks, new.name: new}
+
+
+def _is_redefinition(old: Callable[..., Any], new: Callable[..., Any]) -> bool:
+    """Return whether a module has compiled the same top-level `def` again, as a notebook does.
+
+    The functions of a factory or a loop share their code, and stacked decorators their function.
+    """
+    old, new = inspect.unwrap(old), inspect.unwrap(new)
+    if not (inspect.isfunction(old) and inspect.isfunction(new)):
+        return False
+    name = new.__code__.co_qualname
+    is_same_place = (old.__module__, old.__code__.co_qualname) == (new.__module__, name)
+    return is_same_place and name.isidentifier() and old.__code__ is not new.__code__
