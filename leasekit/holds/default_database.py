@@ -22,7 +22,7 @@ _same_databases: Final = set[tuple[str, str]]()  # pairs of addresses
 
 def check_default_database(db: DatabaseArgument) -> None:
     """Raise ValueError if `db` is omitted in a handler whose worker does not use the default."""
-    if db is None and (gate := _find_job()) and not has_lease_of(gate, default := locate()):
+    if db is None and (gate := find_job()) and not has_lease_of(gate, default := locate()):
         own = gate.session.backend
         problem = f"{DB_VARIABLE} names {default.address!r}, but the worker uses {own.address!r}"
         raise mark_final(ValueError(f"{problem}; pass db= in the handler"))
@@ -30,13 +30,14 @@ def check_default_database(db: DatabaseArgument) -> None:
 
 def locate_for_hold(db: DatabaseArgument) -> Backend:
     """Like `locate`. In a handler, the worker's database stands in for a missing $LEASES_DB."""
-    if db is None and not os.environ.get(DB_VARIABLE) and (gate := _find_job()):
+    if db is None and not os.environ.get(DB_VARIABLE) and (gate := find_job()):
         return gate.session.backend
     check_default_database(db)
     return locate(db)
 
 
-def _find_job() -> WriteGate | None:
+def find_job() -> WriteGate | None:
+    """Return the innermost job whose handler is running the caller."""
     gates = (held._gate for held in reversed(enclosing_work.get()))
     gate = next((each for each in gates if each and each.kind == "job"), None)
     return gate if gate and gate.calls.phase is not Phase.ENDED else None

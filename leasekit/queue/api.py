@@ -288,7 +288,8 @@ def _retry_one(
     store: JobStore, name: str, only_if: Callable[[JobRecord], bool] | None = None
 ) -> JobUpdate:
     update = partial(store.update, name, transitions.retry, describe_retry)
-    return _run_and_log(partial(update, only_if=only_if, if_open=sql.CLEAR_REPEATABLE_STEPS))
+    if_open = sql.CLEAR_REPEATABLE_STEPS, job_sql.DETACH
+    return _run_and_log(partial(update, only_if=only_if, if_open=if_open))
 
 
 def _retry_named(names: Sequence[str], store: JobStore) -> list[str]:

@@ -256,8 +256,8 @@ class Report:
         worker, seconds = row.worker, None
         if is_held:
             worker, seconds = row.holder, max(0, row.deadline - self._now) / 1000
-        elif row.state == "waiting" and row.due_since is None:
-            seconds = max(0, row.due - self._now) / 1000
+        elif row.state == "waiting" and row.due > self._now:
+            seconds = (row.due - self._now) / 1000
         job = Job(row.name, row.state, worker, row.attempts, seconds, row.reason)
         job.queue, job.priority, job.due_seconds = row.queue, row.priority, self._age(row.due_since)
         if row.name in self._effects and not is_held:

@@ -97,7 +97,7 @@ _DROP_INDEXES: Final = (
 _FIRST_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
 _LIST_USERS_INDEXES: Final = """
 SELECT sql FROM sqlite_master
-WHERE type = 'index' AND tbl_name = 'leases_job' AND sql IS NOT NULL AND name <> 'leases_job_due'
+WHERE type = 'index' AND tbl_name = {table} AND sql IS NOT NULL AND name <> 'leases_job_due'
 """
 _MOVE_JOBS_ON_SQLITE: Final = (  # which cannot change a CHECK constraint
     schema.CREATE_QUEUE,
@@ -349,12 +349,17 @@ def _add_job_columns(transaction: Transaction, version: int, *, is_server: bool)
         transaction.change_schema(_MOVE_JOBS_ON_POSTGRES)
     elif version == 1:
         indexes = [
-            re.sub(r"(?i)(\bON\W+)leases_job\b", r"\1leases_queue", sql, count=1)
-            for (sql,) in transaction.select((_LIST_USERS_INDEXES, {}), 0)
+            re.sub(r"(?i)(\bON\W+)leases_job\b", r"\1leases_queue", template, count=1)
+            for template in _list_users_indexes(transaction, OLD_QUEUE_TABLE)
         ]
-        templates = (each.replace("{", "{{").replace("}", "}}") for each in indexes)
-        transaction.change_schema([*_MOVE_JOBS_ON_SQLITE, *templates])
+        transaction.change_schema([*_MOVE_JOBS_ON_SQLITE, *indexes])
     _add_columns(transaction, QUEUE_TABLE, schema.QUEUE_COLUMNS)
+
+
+def _list_users_indexes(transaction: Transaction, table: str) -> list[str]:
+    """Return the templates that create them again on SQLite."""
+    rows = transaction.select((_LIST_USERS_INDEXES, {"table": table}), 0)
+    return [sql.replace("{", "{{").replace("}", "}}") for (sql,) in rows]
 
 
 def _add_columns(transaction: Transaction, table: str, columns: Mapping[str, str]) -> None:
@@ -380,7 +385,8 @@ def _extend_other_tables(
         _add_columns(transaction, SCHEDULE_TABLE, schema.SCHEDULE_COLUMNS)
         transaction.change_schema([_CHANGE_SCHEDULE_KEY_ON_POSTGRES])
     else:
-        transaction.change_schema(_CHANGE_SCHEDULE_KEY_ON_SQLITE)
+        indexes = _list_users_indexes(transaction, SCHEDULE_TABLE)
+        transaction.change_schema([*_CHANGE_SCHEDULE_KEY_ON_SQLITE, *indexes])
 
 
 def _convert_jobs(transaction: Transaction) -> None:

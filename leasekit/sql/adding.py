@@ -4,7 +4,7 @@ import os
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final, cast
 from weakref import WeakValueDictionary
 lazy import asyncio
 
@@ -19,6 +19,9 @@ from leasekit.records.migrations import describe_old_version
 from leasekit.records.schema import VERSION, check_version
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
+
+if TYPE_CHECKING:  # it needs a driver
+    from leasekit.backends.postgres.backend import PostgresBackend
 
 MAX_PIECE_NAMES: Final = 500  # each is a parameter, of which a statement can have only so many
 SAVEPOINT: Final = "leases_add"
@@ -207,15 +210,22 @@ async def _check_file(adapter: Adapter, own: Backend | None) -> None:
         raise _other_database_error(own)
 
 
-async def _check_server(adapter: Adapter, own: Backend, database: str, schema: str | None) -> None:
-    """Ask the task's database where it is, unless its latest transaction has shown that."""
+async def _check_server(
+    adapter: Adapter, own: Backend, database: str, schema: str | None, *, is_only_schema: bool
+) -> None:
+    """Compare the locations. A second connection is the last resort, because a pool can be full."""
 
     def is_same() -> bool:
         if (location := own.location) is None or location.database != database:
             return False
         return schema is None or location.quoted_schema == '"{}"'.format(schema.replace('"', '""'))
 
-    if own.is_server and not is_same():  # which a restart changes
+    if own.is_server and not is_same():  # it is unknown at first, and a restart changes it
+        driver: Any = (await adapter.describe_connection()).driver
+        if cast("PostgresBackend", own).has_address_of(
+            driver.info, schema, is_only_schema=is_only_schema
+        ):
+            return
         look = partial(retry_briefly, partial(own.read, ("SELECT 1", {})))
         await asyncio.to_thread(look) if adapter.is_async else look()
     if not is_same():
@@ -236,7 +246,7 @@ async def _find_server_queue(adapter: Adapter, schema: str | None, own: Backend 
     is_visible: dict[str, bool] = {name: is_so for _, name, is_so in rows if name}
     if own:
         chosen = schema or next(filter(is_visible.get, is_visible), None)
-        await _check_server(adapter, own, rows[0][0], chosen)
+        await _check_server(adapter, own, rows[0][0], chosen, is_only_schema=len(is_visible) <= 1)
     if schema is None and any(is_visible.values()):
         return ""
     if schema is not None and schema in is_visible:

@@ -15,6 +15,7 @@ from leasekit import LeasesError, SchemaTooNew, sql
 from leasekit.records import migrations
 from leasekit.records.events.sql import TABLES as HISTORY_TABLES
 from leasekit.records.schema import VERSION
+from leasekit.tasks import Tasks
 from tests.project.documentation import requires_leasekit_sql
 from tests.records.support import QUEUE_COMMANDS, SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
@@ -69,7 +70,8 @@ class RowsTest(SchemaTestCase):
 
     def test_migrated_queue_has_the_columns_of_a_new_one_and_the_users_index(self) -> None:
         def list_columns():
-            return [sorted(self.columns(table)) for table in ("leases_queue", "leases_effect")]
+            tables = "queue", "effect", "installation", "lock", "schedule"
+            return [sorted(self.columns(f"leases_{table}")) for table in tables]
 
         self.migrate()
         expected = list_columns()
@@ -80,6 +82,25 @@ class RowsTest(SchemaTestCase):
             self.migrate()
             self.assertEqual(list_columns(), expected, self.release)
             self.assertLessEqual({"own", "leases_queue_order"}, set(self.indexes()), self.release)
+
+    def test_schedules_keep_the_users_index(self) -> None:
+        self.release = "0.28.0"
+        self.load_stopped_dump()
+        self.execute("CREATE INDEX own ON leases_schedule (job)")
+        self.migrate()
+        self.execute("DROP INDEX own")
+        self.assertEqual(self.query("SELECT queue, task FROM leases_schedule"), [("", "sweep")])
+
+    def test_keep_removes_a_job_that_was_done_before_the_migration(self) -> None:
+        self.release = "0.28.0"
+        self.load_stopped_dump()
+        self.execute("UPDATE leases_queue SET state = 'done' WHERE task = 'notify'")
+        self.migrate()
+        with leasekit.connect(self.address) as db:
+            tasks = Tasks(db, keep=0)
+            tasks.task(name="notify", queue="hooks")(lambda: None)
+            tasks.work()
+        self.assertEqual(self.query("SELECT name FROM leases_queue WHERE task = 'notify'"), [])
 
     def test_attempts_get_their_states(self) -> None:
         self.release = "0.27.0"

@@ -14,13 +14,12 @@ from functools import partial
 from types import FunctionType, MethodType, NoneType
 from typing import Annotated, Any, Final, Literal, TypeAliasType, Union, get_args, get_origin
 
-from leasekit.holds.held import Held
 from leasekit.records.jobs.values import MAPPINGS
 from leases import suppress_errors
 
 HELD_NAMES: Final = "held", "_held", "_"
-# As in `Held`, `"leasekit.Held"`, `Held | None` and `Annotated[Held, ...]`.
-_FIRST_TYPE: Final = r"""['"]?(?:(?:\w+\.)?(?:Annotated|Optional)\[['"]?)?(?:\w+\.)*(\w+)"""
+# Finds `Held` in `"leasekit.Held"`, `None | Held`, `Optional[Held]` and `Annotated[Held, ...]`.
+_FIRST_TYPE: Final = r"""(?:['" ]|None ?[|,]|(?:Annotated|Optional|Union)\[|\w+\.)*(\w+)"""
 
 Restore = Callable[[Any], object]  # takes a JSON value; raises ValueError if no member has it
 
@@ -71,12 +70,21 @@ def takes_held(function: Callable[..., object], first: inspect.Parameter) -> boo
     """Return whether the first parameter of `read_signature` is meant for the job's `Held`."""
     if first.kind in (first.VAR_POSITIONAL, first.VAR_KEYWORD):
         return False
-    annotation = first.annotation
-    while not isinstance(annotation, str | type | ForwardRef) and get_args(annotation):
-        annotation = get_args(annotation)[0]
-    text = getattr(annotation, "__forward_arg__", getattr(annotation, "__name__", annotation))
-    name = found[1] if (found := re.match(_FIRST_TYPE, str(text))) else ""
-    return first.name in HELD_NAMES or name == "Held" or _globals_of(function).get(name) is Held
+    with suppress_errors(Exception):  # from the value of an alias
+        return first.name in HELD_NAMES or _is_held(first.annotation, _globals_of(function))
+    return False
+
+
+def _is_held(annotation: Any, names: Mapping[str, object]) -> bool:
+    if isinstance(annotation, str | ForwardRef):
+        text = annotation if isinstance(annotation, str) else annotation.__forward_arg__
+        name = found[1] if (found := re.match(_FIRST_TYPE, text)) else ""
+        return name == "Held" or _is_held(names.get(name), names)
+    if isinstance(annotation, TypeAliasType):
+        return _is_held(annotation.__value__, names)
+    if get_origin(annotation) in (Union, Annotated):
+        return _is_held(next(each for each in get_args(annotation) if each is not NoneType), names)
+    return isinstance(annotation, type) and annotation.__name__ == "Held"
 
 
 class Enums:
@@ -123,7 +131,7 @@ class Enums:
         find = partial(self._find_restorer, outer=(*outer, annotation))
         origin, arguments = get_origin(annotation), get_args(annotation)
         match annotation:
-            case EnumType():
+            case EnumType() if annotation.__members__:
                 self.types.append(annotation)
                 return partial(_to_member, annotation)
             case TypeAliasType():
@@ -140,12 +148,14 @@ class Enums:
         if not any(inner):
             return None
         if origin in (Union, Literal):
-            return partial(_restore_union, inner)
+            others = [get_origin(each) or each for each in arguments if each is not NoneType]
+            plain = [each for each, restore in zip(others, inner, strict=True) if not restore]
+            return partial(_restore_union, list(filter(None, inner)), plain)
         if not (isinstance(origin, type) and issubclass(origin, Iterable)):
             return None
         restorers = [each or _keep for each in inner]
         if issubclass(origin, Mapping):
-            return partial(_restore_mapping, *restorers)
+            return partial(_restore_mapping, *[*restorers, _keep][:2])
         return partial(_restore_list, restorers[:1] if ... in arguments else restorers)
 
 
@@ -170,14 +180,23 @@ def _to_member(enum: EnumType, value: object) -> object:
     return None if value is None else enum(value)
 
 
-def _restore_union(restorers: list[Restore | None], value: object) -> object:
-    """Try each enum first. A value that is in none stays, if the union has another type."""
-    *others, last = sorted(restorers, key=lambda each: each is None)
-    for restore in filter(None, others):
-        with suppress_errors(ValueError):
-            if (restored := restore(value)) is not value:
-                return restored
-    return last(value) if last else value
+def _restore_union(restorers: list[Restore], plain_types: list[object], value: object) -> object:
+    """A value that also has one of the plain types stays, unless a member can stand for it."""
+    if isinstance(value, bool) and plain_types:
+        return value
+    is_plain = type(value) in plain_types or any(each in (Any, object) for each in plain_types)
+    errors = []
+    for restore in restorers:
+        try:
+            restored = restore(value)
+        except ValueError as error:
+            errors.append(error)
+            continue
+        if restored is not value and (restored == value or not is_plain):
+            return restored
+    if len(errors) == len(restorers) and not plain_types:
+        raise errors[0]
+    return value
 
 
 def _restore_list(restorers: list[Restore], value: object) -> object:

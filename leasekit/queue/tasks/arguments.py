@@ -7,7 +7,7 @@ import re
 import string
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, partial
 from inspect import Parameter
 from typing import Any, Final
 
@@ -17,17 +17,23 @@ from leases import check_name, check_text, suppress_errors
 
 MAX_LOCK_LENGTH: Final = 200  # characters; an index entry has the lock's name and the queue's
 HOOK_PARAMETERS: Final = "name", "state", "reason", "arguments"
+JSON_TYPE: Final = r"(bool|dict|float|int|list|str|tuple)\b"  # as an annotation
 
 
-def to_canonical(value: object) -> Any:
+def to_canonical(value: object, *, keeps_floats: bool = False) -> Any:
     """Return the one form of equal arguments, whatever their order of keys or their types."""
+    convert = partial(to_canonical, keeps_floats=keeps_floats)
     if isinstance(value, Enum):
-        return to_canonical(value.value)
+        return convert(value.value)
     if isinstance(value, values.MAPPINGS):
-        return dict(sorted((to_canonical(key), to_canonical(item)) for key, item in value.items()))
+        return dict(sorted((convert(key), convert(item)) for key, item in value.items()))
     if isinstance(value, list | tuple):
-        return list(map(to_canonical, value))
-    return int(value) if isinstance(value, float) and value.is_integer() else value
+        return list(map(convert, value))
+    return (
+        int(value)
+        if isinstance(value, float) and value.is_integer() and not keeps_floats
+        else value
+    )
 
 
 def digest(*parts: object) -> str:
@@ -71,7 +77,10 @@ class TaskSignature:
                 self._variable_name = each.name
         named = [each for each in parameters if each.name != self._variable_name]
         self._defaults = {each.name: each.default for each in named}
+        self._positional = [each.name for each in named if each.kind is not Parameter.KEYWORD_ONLY]
         self._required = {each.name for each in named if each.default is Parameter.empty}
+        prefixes = (tuple(self._defaults)[:count] for count in range(len(named) + 1))
+        self._complete_prefixes = {each for each in prefixes if self._required.issubset(each)}
         self._lock_fields = set[str]() if lock is None else self._parse_lock(lock)
 
     @cached_property
@@ -82,10 +91,11 @@ class TaskSignature:
     def _parse_lock(self, lock: str) -> set[str]:
         check_name("lock", lock)
         try:
-            fields = [field for _, field, _, _ in string.Formatter().parse(lock)]
+            fields = [(field, spec) for _, field, spec, _ in string.Formatter().parse(lock)]
         except ValueError as error:
             raise ValueError(f"invalid lock {lock!r}: {error}") from None
-        names = {re.split(r"\[", field)[0] for field in fields if field is not None}
+        names = {re.split(r"\[", field)[0] for field, _ in fields if field is not None}
+        self._has_format = any(spec for _, spec in fields)
         if unknown := names - self._defaults.keys():
             raise ValueError(
                 f"the lock {lock!r} uses {{{min(unknown)}}}, which is not a parameter of task "
@@ -100,13 +110,21 @@ class TaskSignature:
 
     def advise_renaming(self) -> str:
         """Return the end of an error that a first parameter such as `job` would explain."""
-        if self.takes_held or not self._defaults:
+        first = next(iter(self._defaults), "")
+        if (
+            self.takes_held
+            or not first
+            or re.match(JSON_TYPE, str(self._signature.parameters[first].annotation))
+        ):
             return ""
-        first = next(iter(self._defaults))
         return f"; if the parameter {first!r} is meant for the job's Held, rename it to 'held'"
 
     def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         """Return the arguments by name, without the defaults. Raise TypeError as a call would."""
+        # Most calls give the first parameters in their order. `Signature.bind` takes longer.
+        names = (*self._positional[: len(args)], *kwargs)
+        if names in self._complete_prefixes and len(names) == len(args) + len(kwargs):
+            return dict(zip(names, (*args, *kwargs.values()), strict=False))
         try:
             arguments = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:
@@ -130,7 +148,11 @@ class TaskSignature:
         if not self._enums.types:
             return values.encode(what, arguments, is_payload=True)
         payload = values.encode(what, self._enums.to_values(arguments), is_payload=True)
-        self.restore(values.decode(what, payload))
+        for name, restored in self.restore(values.decode(what, payload)).items():
+            if isinstance(given := arguments[name], Enum) and restored != given:
+                raise TypeError(
+                    f"{what} would become {restored!r}; annotate {name!r} with only its enum"
+                )
         return payload
 
     def restore(self, payload: Mapping[str, object]) -> Mapping[str, object]:
@@ -144,7 +166,7 @@ class TaskSignature:
 
     def fits(self, payload: Mapping[str, object]) -> bool:
         """Return True only if neither `find_unknown` nor `check_has_first` has anything to say."""
-        return self._required <= payload.keys() <= self._defaults.keys() and not self._enums.types
+        return tuple(payload) in self._complete_prefixes and not self._enums.types
 
     def find_unknown(self, payload: Mapping[str, object]) -> str:
         """Describe an argument that a later release of the function may accept, if there is one."""
@@ -176,7 +198,8 @@ class TaskSignature:
             return None
         fields = {name: arguments.get(name, self._defaults[name]) for name in self._lock_fields}
         try:
-            lock = self.lock.format_map(to_canonical(fields))
+            # A format such as `.3` would not take the integer that a whole number becomes.
+            lock = self.lock.format_map(to_canonical(fields, keeps_floats=self._has_format))
         except (LookupError, AttributeError, TypeError, ValueError) as error:
             raise ValueError(f"cannot fill in the lock {self.lock!r}: {error!r}") from None
         check_text("lock", lock)

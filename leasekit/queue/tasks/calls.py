@@ -11,10 +11,11 @@ from operator import methodcaller
 from typing import Any, Final, cast
 
 from leasekit.backends.base import Session
-from leasekit.errors import GiveUp, Retry
+from leasekit.errors import GiveUp
 from leasekit.holds.held import Held, gate_of
 from leasekit.queue.tasks.arguments import TaskSignature
 from leasekit.queue.tasks.definition import Definition
+from leasekit.queue.worker.exits import Deferred
 from leasekit.queue.worker.handlers import NeverRan, check_has_run
 from leasekit.records import generated_names
 from leasekit.records.events.logger import warn_once
@@ -45,22 +46,31 @@ def new_handler(task: Definition, profile: str = "") -> Callable[[Held], Any]:
 
     `profile` is that of the worker's `Selection`.
     """
+    function, signature, may_have_lock = task.function, task.signature, task.may_have_lock()
+
+    def is_ordinary(held: Held) -> bool:
+        """Return whether `_prepare` has nothing to do."""
+        is_hook = held._claim is not None and held._claim.job.task.origin == Origin.HOOK
+        return not (is_hook or may_have_lock) and signature.fits(held.payload or {})
 
     def call(held: Held) -> object:
-        return _check_result(
-            task, run_synchronously(_prepare(task, profile, held, is_async=False))()
-        )
+        if is_ordinary(held):
+            first = (held,) if signature.takes_held else ()
+            return _check_result(task, function(*first, **held.payload or {}))
+        prepared = run_synchronously(_prepare(task, profile, held, is_async=False))
+        return _check_result(task, prepared())
 
     async def call_async(held: Held) -> object:
-        return _check_result(task, await (await _prepare(task, profile, held, is_async=True))())
+        prepared = await _prepare(task, profile, held, is_async=True)
+        return _check_result(task, await prepared())
 
-    return wraps(task.function)(call_async if iscoroutinefunction(task.function) else call)
+    return wraps(function)(call_async if iscoroutinefunction(function) else call)
 
 
 async def _prepare(
     task: Definition, profile: str, held: Held, *, is_async: bool
 ) -> Callable[[], Any]:
-    """Return the call to make for a job, or raise Retry if this attempt must not make it."""
+    """Return the call to make for a job, or raise Deferred if this attempt must not make it."""
     signature, job = task.signature, cast(Claim, held._claim).job
     payload, first = held.payload or {}, [held] if signature.takes_held else []
     if job.task.origin == Origin.HOOK:
@@ -104,7 +114,7 @@ async def _check_arguments(
         leave = methodcaller("write_unsynced", LEAVE_JOB, {"name": held.name, "profile": profile})
         if await gate_of(held).call_database(leave, is_async=is_async):
             warn_once(LEFT_WARNING, problem)
-            raise Retry(after=0, reason=f"left to another worker, because {problem}")
+            raise Deferred(reason=f"left to another worker, because {problem}")
     signature.check_has_first(payload)
 
 
@@ -115,7 +125,7 @@ async def _require_lock(held: Held, lock: str | None, *, is_async: bool) -> None
         gate.lock_name = lock
     elif lock and lock != job.task.lock:
         await gate.call_database(partial(change_lock, job, lock), is_async=is_async)
-        raise Retry(after=0, reason="its task's lock has changed")
+        raise Deferred(reason="its task's lock has changed")
 
 
 def _find_hook_lock(signature: TaskSignature, payload: Mapping[str, object]) -> str | None:

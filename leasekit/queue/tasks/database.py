@@ -6,7 +6,7 @@ from collections.abc import Callable
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.pool import connect
-from leasekit.backends.urls import DB_VARIABLE, locate_pooled
+from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.holds.default_database import check_default_database, temporary_databases
 
 type DatabaseSource = DatabaseArgument | Callable[[], DatabaseArgument]
@@ -33,7 +33,7 @@ class CurrentDatabase:
         db = self._source() if callable(self._source) else self._source
         if db is None and os.environ.get(DB_VARIABLE, "") in ("", *temporary_databases):
             return None
-        return locate_pooled(db if isinstance(db, Database) else self._connect(db))
+        return locate(db if isinstance(db, Database) else self._connect(db))
 
     def _connect(self, db: str | os.PathLike[str] | None) -> Database:
         key = os.environ.get(DB_VARIABLE) if db is None else db

@@ -32,8 +32,11 @@ class Definition(NamedTuple):
     def new_options(self, arguments: Mapping[str, object], origin: Origin | None) -> JobOptions:
         """Return those of a job. Raise TypeError or ValueError if it cannot be stored."""
         payload = self.signature.encode(arguments)
-        task = self.name, self.find_lock(arguments), origin and origin.value
-        return JobOptions(self.queue, self.priority, 0, payload, *task, self._find_key(arguments))
+        lock = self.find_lock(arguments)
+        key = self._find_key(arguments) if self.is_unique else None
+        return JobOptions(
+            self.queue, self.priority, 0, payload, self.name, lock, origin and str(origin), key
+        )
 
     def new_run(self, name: str) -> NewJob:
         """Return a run of the task's schedule."""
@@ -54,9 +57,7 @@ class Definition(NamedTuple):
             return shorten_lock(f"schedule of {self.name} in {self.queue}")
         return None
 
-    def _find_key(self, arguments: Mapping[str, object]) -> str | None:
-        if not self.is_unique:
-            return None
+    def _find_key(self, arguments: Mapping[str, object]) -> str:
         return digest(self.queue, self.name, self.signature.omit_defaults(arguments))
 
 

@@ -1,6 +1,6 @@
 """`Tasks`: the registry of an application's tasks, with its decorator and its worker."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta, tzinfo
 from typing import Any, Final, overload
 
@@ -61,7 +61,7 @@ class Tasks:
         queue: str | None = None,
         priority: int = 0,
         attempts: int = 5,
-        backoff: float | timedelta | Iterable[float | timedelta] | None = None,
+        backoff: float | timedelta | Sequence[float | timedelta] | None = None,
         limit: float | timedelta | None = None,
         lock: str | None = None,
         unique: bool = False,
@@ -81,7 +81,7 @@ class Tasks:
         queue: str | None = None,
         priority: int = 0,
         attempts: int = 5,
-        backoff: float | timedelta | Iterable[float | timedelta] | None = None,
+        backoff: float | timedelta | Sequence[float | timedelta] | None = None,
         limit: float | timedelta | None = None,
         lock: str | None = None,
         unique: bool = False,
@@ -207,8 +207,9 @@ class Tasks:
             forever: Whether to wait for new jobs. Otherwise, the worker returns when none of its
                 jobs is waiting or running. It adds scheduled runs at its start, and for as long as
                 a job from before that is unfinished.
-            wait: Whether to wait for delays, for retries and for the jobs of other workers.
-                Otherwise, the worker returns when it has run the jobs that are due.
+            wait: Whether to wait for delays, for retries and for jobs that other workers are
+                running. Otherwise, the worker returns when it has run the jobs that are due, and
+                waits only for their locks.
             grace: Seconds that running jobs get to finish after SIGTERM. It requires the main
                 thread.
             ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
@@ -273,10 +274,10 @@ def _check_task_name(name: str) -> None:
         raise ValueError(f"a task's name must have up to {MAX_NAME_LENGTH} printable characters")
 
 
-def _check_backoff(backoff: float | timedelta | Iterable[float | timedelta] | None) -> list[int]:
+def _check_backoff(backoff: float | timedelta | Sequence[float | timedelta] | None) -> list[int]:
     if backoff is None:
         return []
-    delays = backoff if isinstance(backoff, Iterable) else [backoff]
+    delays = backoff if isinstance(backoff, Sequence) else [backoff]
     if not (delays_ms := [check_delay(delay, "backoff") for delay in delays]):
         raise ValueError("backoff must not be empty")
     return delays_ms

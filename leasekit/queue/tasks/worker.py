@@ -1,6 +1,6 @@
 """The queue's worker, set up to serve the tasks of one registry as they are registered."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -25,10 +25,8 @@ from leasekit.queue.worker.reporting import Reporter
 from leasekit.queue.worker.settings import check_settings
 from leasekit.queue.worker.sigterm import handle_sigterm
 from leasekit.records.jobs.claims import Claim
-from leasekit.records.jobs.endings import Decision
 from leasekit.records.jobs.queues import has_jobs
 from leasekit.records.jobs.selection import JobRules, Selection
-from leasekit.records.jobs.store import QueueStep
 from leasekit.records.tasks.locks import release_lock
 from leasekit.records.tasks.sql import LIST_FIRST_TASKS
 from leases import LARGEST
@@ -42,7 +40,8 @@ class TaskWorker(Worker):
     """`Tasks.work` describes the arguments.
 
     A task that is registered later can need an event loop, or a watchdog for its limit. The worker
-    then leaves its jobs until no other is running, and starts again with another executor.
+    then starts again with another executor, once no job is running. If that task has a due job, the
+    worker claims no other until then.
     """
 
     def __init__(
@@ -90,7 +89,8 @@ class TaskWorker(Worker):
         self._handlers: dict[str | None, Any] = {}
         self._async_handlers: dict[str | None, Any] = {}
         self._coroutines: set[str | None] = set()
-        self._has_loop = self._has_watchdog = self._needs_restart = False
+        self._has_loop = self._has_watchdog = False
+        self._awaiting_restart: set[str] = set()  # the tasks that need another executor
         self._left: dict[str, str] = {}  # why the worker leaves a task that it knows
         self._reported: set[tuple[str, str]] = set()
         self._outlasting: list[Attempt] = []  # whose locks are kept until their handlers return
@@ -107,7 +107,7 @@ class TaskWorker(Worker):
             self._has_watchdog = has_limit or self.settings.concurrency > 1
             self._serve()
             run_handlers(self, combine(self._call, cast(Hook, around)), has_hook=around is not None)
-            if not self._needs_restart or self.is_draining():
+            if not self._awaiting_restart or self.is_draining():
                 return self.given_up
             self._open()
 
@@ -138,7 +138,7 @@ class TaskWorker(Worker):
         tasks = self._tasks = self._catalog.tasks
         if self._serves_all_queues:
             self._queues += {task.queue for task in tasks.values()}.difference(self._queues)
-        self._needs_restart, self._left = False, {}
+        self._awaiting_restart, self._left, self.is_paused = set(), {}, False
         rules: dict[str | None, JobRules] = {}
         for name, task in tasks.items():
             try:
@@ -165,7 +165,7 @@ class TaskWorker(Worker):
         if needs_loop and asyncio._get_running_loop():
             raise ValueError("it is a coroutine function, so await tasks.work_async()")
         if needs_loop or (task.limit_seconds and not self._has_watchdog):
-            self._needs_restart = True
+            self._awaiting_restart.add(task.name)
             raise ValueError("it was registered late, and starts only once no job is running")
 
     def _do_chores(self) -> bool:
@@ -173,21 +173,16 @@ class TaskWorker(Worker):
             self._serve()
         if self._outlasting:
             self.wait_out(self._release_locks)
-        if self._is_ready_to_restart() and not (self._has_unrecorded() or self._stuck):
-            self.stop()
+        if self._awaiting_restart and not self._running:
+            self.stop()  # which records the attempts that have ended
             return True
         return super()._do_chores()
-
-    def _is_ready_to_restart(self) -> bool:
-        return self._needs_restart and not (self._running or self._stuck)
-
-    def _count_free_slots(self) -> int:
-        return 0 if self._is_ready_to_restart() else super()._count_free_slots()
 
     def _report_left_tasks(self, session: Session, count: int = REPORT_JOB_COUNT) -> float:
         """Name the tasks of the due jobs that the worker leaves, once each."""
         for queue in self.settings.queues:
             for (task,) in session.poll((LIST_FIRST_TASKS, {"queue": queue, "count": count})):
+                self.is_paused |= task in self._awaiting_restart
                 if (
                     task not in self.settings.selection.rules
                     and (queue, task) not in self._reported
@@ -203,24 +198,18 @@ class TaskWorker(Worker):
 
     def _run_jobs(self, executor: Executor) -> None:
         super()._run_jobs(executor)
-        if self._store and not (self._needs_restart or self.settings.forever or self.is_draining()):
+        if self._store and not (self._awaiting_restart or self._is_stopping or self.is_draining()):
             with suppress(*DATABASE_ERRORS):
                 self._report_left_tasks(self._store.session, LARGEST)
 
-    def _complete_and_claim(self) -> QueueStep:
+    def _note_crash(self) -> None:
         """A run whose worker has died no longer skips a time, so another may now be due."""
-        step = super()._complete_and_claim()
-        if step.given_up or any(claim.event.kind == "taken_over" for claim in step.claims):
-            self._schedules.look_again()
-            self.chores[self._schedules.add_runs] = 0.0
-            return step._replace(has_more=True)
-        return step
+        self._schedules.look_again()
+        self.chores[self._schedules.add_runs] = 0.0
 
-    def _report(self, decisions: Sequence[Decision]) -> None:
-        for attempt in self._concluded[: len(decisions)]:
-            if attempt.outlasts_ending and attempt.claimed.task.lock:
-                self._outlasting.append(attempt)
-        super()._report(decisions)
+    def _note_outlasting(self, attempt: Attempt) -> None:
+        if attempt.claimed.task.lock:
+            self._outlasting.append(attempt)
 
     def _release_locks(self) -> None:
         for attempt in self._outlasting.copy():

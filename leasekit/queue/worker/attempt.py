@@ -398,7 +398,7 @@ def _find_refused_hold(error: BaseException) -> RefusedHold | None:
     for each in walk_exceptions(error, includes_caught=False):
         if isinstance(each, Taken) and each.owner:  # `Closed` has none
             remaining_ms = math.ceil(each.until.timestamp() * 1000) - clock()
-            return RefusedHold(each.owner, remaining_ms + 1)
+            return RefusedHold(each.owner, each.name, remaining_ms + 1)
     return None
 
 

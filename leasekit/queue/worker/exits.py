@@ -11,6 +11,10 @@ from leasekit.records.jobs.lock_waits import Blockage, find_blockage
 from leasekit.records.jobs.outcomes import JobResult, Verdict, VerdictKind
 
 
+class Deferred(Retry):
+    """Requeues a job whose function has not started. Unlike `Retry`, it never counts."""
+
+
 class HandlerExit(NamedTuple):
     """How a handler ended."""
 
@@ -52,7 +56,9 @@ def blocked(blockage: Blockage, error: BaseException | None = None) -> HandlerEx
 def raised(error: Exception) -> HandlerExit:
     """Describe a handler that raised an ordinary exception, `Retry` or `GiveUp`."""
     kind, summary, delay_ms = VerdictKind.FAILED, "", 0
-    if isinstance(error, Retry):
+    if isinstance(error, Deferred):
+        kind, summary = VerdictKind.DEFERRED, error.reason
+    elif isinstance(error, Retry):
         kind, delay_ms = VerdictKind.POSTPONED, math.ceil(error.after * 1000)
         summary = f"{POSTPONED_DETAIL} {format_seconds(error.after)}"
         summary += f": {error.reason}" if error.reason else ""

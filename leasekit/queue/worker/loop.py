@@ -108,6 +108,7 @@ class Worker:
             exception to stop the worker.
         is_draining: Returns True once the worker must claim no more jobs. `run` then returns as
             soon as the running jobs are recorded.
+        is_paused: Whether to claim no job for now.
         chores: What to do between jobs, and when it is next due, by `time.monotonic`. Each returns
             the seconds until then. With 0, it has more to do, and keeps the worker from exiting.
         stop_at: When attempts stop waiting for their calls in flight, by `time.monotonic`.
@@ -166,7 +167,7 @@ class Worker:
             settings.backend, settings.busy_timeout_seconds, outage=self.outage
         )
         self._store: JobStore | None = None
-        self._is_stopping = False
+        self._is_stopping = self.is_paused = False
 
     # ---- The main loop
 
@@ -323,7 +324,10 @@ class Worker:
         for claim in step.claims:
             self._loss_watch.note_claim(claim.job)
             self.reporter.event(claim.event, describe_start(claim.event))
+            if claim.event.kind == "taken_over":
+                self._note_crash()
         for job in step.given_up:
+            self._note_crash()
             self._count_final(job)
             self.reporter.event(final_event(job), describe_final(job))
         for attempt in attempts:
@@ -337,7 +341,7 @@ class Worker:
             elif error := self._finish(attempt, attempt.exit):
                 raise error
         executor.start_batch()
-        return step.has_more or self._has_unrecorded()
+        return step.has_more or bool(step.given_up) or self._has_unrecorded()
 
     def _has_unrecorded(self) -> bool:
         return bool(self._concluded or self._list_late_names())
@@ -453,7 +457,7 @@ class Worker:
             raise
 
     def _count_free_slots(self) -> int:
-        if self._is_stopping or self.is_draining() or self.faults.has_fault:
+        if self._is_stopping or self.is_paused or self.is_draining() or self.faults.has_fault:
             return 0
         return self.settings.concurrency - len(self._running)
 
@@ -549,6 +553,8 @@ class Worker:
         for decision in decisions:
             with closing(self._concluded.pop(0)) as attempt:
                 job, events, verdict, _ = decision
+                if attempt.outlasts_ending:
+                    self._note_outlasting(attempt)
                 if job:
                     self._loss_watch.note_epoch(job.name, job.lease.epoch)
                 if job and verdict:
@@ -561,6 +567,12 @@ class Worker:
                     self.reporter.event(event)
                 error = attempt.conclusion.error if has_failed and attempt.conclusion else None
                 self.reporter.event(events[-1], message, error)
+
+    def _note_crash(self) -> None:
+        """Let a subclass react to a job that the worker has taken over, or given up unstarted."""
+
+    def _note_outlasting(self, attempt: Attempt) -> None:
+        """Let a subclass follow a handler that was still running when its end was recorded."""
 
     def _count_final(self, job: JobRecord) -> None:
         if job.state in FINAL_KINDS:

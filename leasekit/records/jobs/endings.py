@@ -5,6 +5,7 @@ It then weighs the verdict against what is stored, and applies that row of RULES
 twice, after a lost reply, equals applying it once.
 """
 
+import zlib
 from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final, Literal, NamedTuple
@@ -68,6 +69,7 @@ RULES: Final = {
     VerdictKind.OWN_HOLD: _REQUEUE_LATER._replace(prefix="an earlier attempt has its hold: "),
     VerdictKind.STOPPED: Rule("open", "requeued"),
     VerdictKind.STOPPED_OFF_PATH: Rule("open", "requeued"),
+    VerdictKind.DEFERRED: Rule("open", "requeued", delay_ms=1, prefix=f"{OUTPUT_TAKEN_DETAIL}: "),
     VerdictKind.LOOP_BLOCKED: _REQUEUE_LATER,
     VerdictKind.OUTPUT_TAKEN: _REQUEUE_LATER._replace(prefix=f"{OUTPUT_TAKEN_DETAIL}: "),
     VerdictKind.SETUP_FAILED: _REQUEUE_LATER._replace(prefix="cannot set up the output: "),
@@ -81,7 +83,16 @@ class RefusedHold(NamedTuple):
     """The `Taken` with which an attempt has failed."""
 
     owner: str
+    name: str
     remaining_ms: int  # of that owner's lease
+
+    def to_entry(self) -> str:
+        """Return what the job's `earlier_owners` get once it has waited for this hold."""
+        return f"{self.owner} {zlib.crc32(self.name.encode()):08x}"
+
+    def is_abandoned(self, earlier_owners: list[str]) -> bool:
+        """Allow one wait for each abandoned attempt. A lease that outlasts it is being renewed."""
+        return earlier_owners.count(self.owner) > earlier_owners.count(self.to_entry())
 
 
 class Ending(NamedTuple):
@@ -108,7 +119,7 @@ class Evidence(NamedTuple):
     missing_result: str = ""  # describes a step that took effect, but has no result
     output_lease: LeaseRow | None = None
     has_earlier_intent: bool = False  # whether an earlier attempt left one that is still open
-    own_hold: RefusedHold | None = None  # if that owner has abandoned an attempt at the job
+    own_hold: RefusedHold | None = None  # if it is that of an abandoned attempt at the job
 
 
 NO_EVIDENCE: Final = Evidence()

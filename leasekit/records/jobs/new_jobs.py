@@ -31,8 +31,11 @@ class JobOptions(NamedTuple):
 
     def to_parameters(self) -> dict[str, str | int | None]:
         """Return those of ADD, or the fewer of ADD_PLAIN."""
-        last = "at_ms" if self.task else "task"
-        return dict(zip(self._fields[: self._fields.index(last) + 1], self, strict=False))
+        return dict(zip(_TASK_PARAMETERS if self.task else _PLAIN_PARAMETERS, self, strict=False))
+
+
+_PLAIN_PARAMETERS: Final = JobOptions._fields[: JobOptions._fields.index("lock")]
+_TASK_PARAMETERS: Final = JobOptions._fields[: JobOptions._fields.index("must_not_be_cancelled")]
 
 
 class NewJob(NamedTuple):

@@ -55,6 +55,7 @@ class VerdictKind(Enum):
     STOPPED_OFF_PATH = auto()  # likewise, while the replay rule was holding back a call
 
     # The handler did not start.
+    DEFERRED = auto()  # a task's job needs another lock, or another worker
     LOOP_BLOCKED = auto()
     OUTPUT_TAKEN = auto()  # another worker holds the output file
     SETUP_FAILED = auto()  # this worker cannot create the output

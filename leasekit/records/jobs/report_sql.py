@@ -13,10 +13,10 @@ from leasekit.records.events.model import (
 )
 from leasekit.records.events.sql import has_name
 from leasekit.records.jobs.sql import (
-    ABSORBED_LANE,
     FROM_JOB_AND_LEASE,
     HAS_NO_CALL,
     IN_QUEUE,
+    IS_ABSORBED,
     RESULT_COLUMNS,
 )
 from leasekit.records.leases.statements import FROM_OPEN_INTENTS
@@ -38,7 +38,7 @@ _READY_SINCE: Final = "CASE WHEN due > 0 THEN due ELSE ready_at END"
 _DUE_SINCE: Final = f"""CASE
     WHEN lease.result IS NOT NULL OR state <> 'open' THEN NULL
     WHEN deadline > {{now}} OR due > {{now}} THEN NULL
-    WHEN substr(lane, 1, {len(ABSORBED_LANE)}) = '{ABSORBED_LANE}' THEN NULL
+    WHEN {IS_ABSORBED} THEN NULL
     WHEN deadline > {_READY_SINCE} THEN deadline ELSE {_READY_SINCE}
 END"""
 _FROM_JOBS: Final = f"FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {IN_QUEUE}"

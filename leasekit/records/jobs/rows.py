@@ -133,10 +133,13 @@ class Changes:
             self._statements += consequences.share_outcome(self._transaction, old, new, result)
 
     def _abandon(self, old: JobRecord, new: JobRecord) -> None:
-        owner = old.worker or old.lease.owner
-        self._statements.append((sql.ADD_EARLIER_OWNER, {"name": old.name, "owner": owner}))
+        self.add_earlier_owner(old.name, old.worker or old.lease.owner)
         if old.task.name:
             self._statements += consequences.abandon(old, new, self.now)
+
+    def add_earlier_owner(self, name: str, entry: str) -> None:
+        """Append to a job's `earlier_owners`."""
+        self._statements.append((sql.ADD_EARLIER_OWNER, {"name": name, "owner": entry}))
 
     def release_lock(self, claimed: JobRecord) -> None:
         """Free the lock of an attempt whose handler has returned, whatever became of its job."""

@@ -83,7 +83,7 @@ SET_REASON: Final = """
 UPDATE leases_queue SET reason = {reason}, reason_kind = {reason_kind}, lock_waits = {lock_waits}
 WHERE name = {name} AND epoch = {epoch} AND attempt_state <> 'ended' AND state || '' = 'open'
 """
-# The workers that may still hold a name for an attempt at the job; see `Changes.replace_job`.
+# The workers that may still hold a name for an attempt at the job; see `RefusedHold`.
 OWNER_SEPARATOR: Final = "\t"
 ADD_EARLIER_OWNER: Final = f"""
 UPDATE leases_queue
@@ -331,6 +331,10 @@ def with_prefix(query: Query, prefix: str | None) -> Query:
     return restricted, {**parameters, "prefix": prefix}
 
 
+IS_ABSORBED: Final = f"substr(lane, 1, {len(ABSORBED_LANE)}) = '{ABSORBED_LANE}'"
+DETACH: Final = (
+    f"UPDATE leases_queue SET lane = '{TASK_LANE}' WHERE name = {{name}} AND {IS_ABSORBED}"
+)
 LIST_CANCELLABLE: Final = f"""
 SELECT name FROM leases_queue WHERE state IN ('open', 'given up', 'unknown') AND {IN_QUEUE}
 ORDER BY number

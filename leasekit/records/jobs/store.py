@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import (
@@ -55,6 +56,9 @@ lazy from leasekit.records.tasks.locks import Locks
 lazy from leasekit.records.tasks.removal import remove_jobs
 
 BRING_BACK_MS: Final = 100  # between the searches for free locks, while a worker meets no lock
+RESERVE_MS: Final = 500  # between those for locks to reserve; each handover waits for a poll
+_LOCK_OF_ENDING: Final = attrgetter("claimed.task.lock")
+_LOCK_OF_JOB: Final = attrgetter("task.lock")
 
 
 class JobUpdate(NamedTuple):
@@ -97,6 +101,7 @@ class JobStore:
         self.pending: QueueStep | None = None
         self._search = Search()
         self._brought_back_ms = 0  # when the jobs behind free locks last were; 0 if that is due
+        self._reserved_ms = 0  # when the worker last reserved a lock
         self._looked_at_ms = LARGEST  # when the worker last looked for a job
         migrations.prepare_queue(session)
         self._recorder = recorder_for(session)
@@ -126,7 +131,8 @@ class JobStore:
         started_ms = clock()
         if request.selection.has_tasks and abs(started_ms - self._brought_back_ms) >= BRING_BACK_MS:
             self._brought_back_ms = started_ms
-            lock_next = [*self._next_jobs(task_sql.BRING_BACK, request), *lock_next]
+            bring_back = self._next_jobs(task_sql.BRING_BACK, request, reserves=self._reserves())
+            lock_next = [*bring_back, *lock_next]
         # Count from the end, because `BRING_BACK` has a result only on SQLite.
         of_queues = slice(-len(request.queues), None)
 
@@ -149,19 +155,23 @@ class JobStore:
         read_endings = _queries_for(endings)
         return transact(self.session, [*lock_next, *read_endings], apply)
 
-    def _next_jobs(self, template: str, request: ClaimRequest, **admission: int) -> list[Query]:
+    def _next_jobs(self, template: str, request: ClaimRequest, **others: int) -> list[Query]:
         """Return the query for each queue."""
         search, selection = self._search, request.selection
         parameters: Parameters = {
             "grace_ms": request.grace_ms,
             "due_by": search.due_by,
-            **admission,
+            **others,
             **selection.parameters,
         }
         # With the limit as a parameter, a server could not reuse its plan.
         count = request.slots + search.skipped_count
         template = sql.fill_in(selection.adapt(template), "count", count)
         return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
+
+    def _reserves(self) -> int:
+        """Return 1 if it is time to look for locks to reserve, and otherwise 0."""
+        return int(abs(clock() - self._reserved_ms) >= RESERVE_MS)
 
     def _make_room(self, request: ClaimRequest) -> Admission | None:
         """If the first job of a queue has to wait, return the admission for the jobs behind it."""
@@ -197,8 +207,8 @@ class JobStore:
         search, free_jobs = self._search, [each.job for each in candidates]
         locks, frees_lock = None, False
         if request.selection.has_tasks:
-            frees_lock = any(ending.claimed.task.lock for ending in endings)
-            if any(job.task.lock for job in free_jobs):
+            frees_lock = any(map(_LOCK_OF_ENDING, endings))
+            if any(map(_LOCK_OF_JOB, free_jobs)):
                 locks = Locks(
                     transaction,
                     free_jobs,
@@ -224,7 +234,8 @@ class JobStore:
         changes.save()
         waiting_count = len(locks.waiting) if locks else 0
         if locks:
-            locks.save(busy_ms=started_ms - self._looked_at_ms)
+            if locks.save(busy_ms=started_ms - self._looked_at_ms):
+                self._reserved_ms = started_ms
             for claim in claims:  # a unique job always has a lock
                 if claim.is_first and claim.job.task.unique_key:
                     transaction.execute(*consequences.absorb(claim.job))
@@ -279,11 +290,11 @@ class JobStore:
         describe: Describe | None = None,
         *,
         only_if: Callable[[JobRecord], bool] | None = None,
-        if_open: str = "",
+        if_open: Sequence[str] = (),
     ) -> JobUpdate:
         """Apply a transition, and record the events that `describe` returns for it.
 
-        Do nothing if `only_if` rejects the stored job. The statement `if_open` runs in the same
+        Do nothing if `only_if` rejects the stored job. The statements `if_open` run in the same
         transaction, if the job is open afterwards.
         """
 
@@ -297,8 +308,8 @@ class JobStore:
             changes.replace_job(old, new)
             changes.add_events(events)
             changes.save()
-            if if_open and new.is_open():
-                transaction.execute(if_open, {"name": name})
+            for statement in if_open if new.is_open() else ():
+                transaction.execute(statement, {"name": name})
             return JobUpdate(new, events)
 
         return transact(self.session, job_queries(name), apply)
@@ -340,7 +351,8 @@ class JobStore:
         check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
         announcement = None if options.delay_ms else (options.queue, sql.HAS_BACKLOG)
         add = sql.ADD if options.task else sql.ADD_PLAIN
-        again = (sql.ADD_AGAIN, {"name_time": time_in(names[0])}) if options.origin else None
+        is_at_risk = options.origin and self.session.backend.is_server
+        again = (sql.ADD_AGAIN, {"name_time": time_in(names[0])}) if is_at_risk else None
         parameters = options.to_parameters()
         change = BulkChange(
             names, [add], parameters, check, sql.ADD_NUMBERED, payloads, (), announcement, again
@@ -423,6 +435,7 @@ class JobStore:
             sql.HAS_CLAIMABLE_JOB,
             task_sql.HAS_JOB_BEHIND_FREE_LOCK if selection.has_tasks else "0",
             has_job if checks_drained else "1",
+            reserves=self._reserves(),
         )
         if not (has_claimable or has_free_lock):
             self._looked_at_ms = clock()
@@ -484,6 +497,13 @@ def _decide_all(
             changes.replace_job(old, new, result, handler_has_ended=not ending.is_running)
             if new.state != old.state and new.state in FINAL_KINDS:
                 _add_hook(transaction, new, ending.on_give_up)
+            if (
+                ending.refused_hold
+                and new != old
+                and verdict
+                and verdict.kind is VerdictKind.OWN_HOLD
+            ):
+                changes.add_earlier_owner(new.name, ending.refused_hold.to_entry())
         if ending.claimed.task.lock and not ending.is_running:
             changes.release_lock(ending.claimed)
         changes.add_events(events, may_repeat=verdict is None or new is old)
@@ -506,7 +526,7 @@ def _read_evidence(transaction: Transaction, ending: Ending, job: JobRecord | No
         for (owners,) in transaction.select(
             (sql.GET_EARLIER_OWNERS, {"name": ending.claimed.name}), 0
         ):
-            if refused.owner in owners.split(sql.OWNER_SEPARATOR):
+            if refused.is_abandoned(owners.split(sql.OWNER_SEPARATOR)):
                 evidence = evidence._replace(own_hold=refused)
     if job and job.open_intent and ending.has_returned:
         attempt: Parameters = {"name": job.name, "epoch": ending.claimed.epoch}

@@ -114,23 +114,26 @@ class Locks:
         ttl_ms = job.lease.deadline - changes.now
         self._swaps.append((job.task.lock, job.name, job.epoch, ttl_ms, self._profile, *expected))
 
-    def save(self, busy_ms: int) -> None:
+    def save(self, busy_ms: int) -> bool:
         """Add the updates to the transaction, which fails if another has taken one of the locks.
 
         `busy_ms` has passed since this worker last had a free slot. It may take as long again.
+        Return whether the worker reserves a lock.
         """
         if self.waiting:
             self._transaction.update_rows(sql.SET_ASIDE, [(job.name,) for job in self.waiting])
         if self._swaps:
             self._transaction.update_rows(sql.SWAP_HOLDER, sorted(self._swaps))
         patience_ms = min(max(2 * busy_ms, MIN_PATIENCE_MS), MAX_PATIENCE_MS)
-        for lock in self._reservable.intersection(job.task.lock for job in self.waiting):
+        reserved = self._reservable.intersection(job.task.lock for job in self.waiting)
+        for lock in reserved:
             parameters: Parameters = {
                 "lock": lock,
                 "profile": self._profile,
                 "patience_ms": patience_ms,
             }
             self._transaction.execute(sql.RESERVE_LOCK, parameters)
+        return bool(reserved)
 
 
 def release_lock(claimed: JobRecord, session: Session) -> None:

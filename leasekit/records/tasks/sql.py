@@ -93,7 +93,8 @@ SELECT (
 ) AS first_number
 FROM lanes WHERE found > '{TASK_LANE}' AND coalesce((
     SELECT CASE
-        WHEN {_CAN_BE_RESERVED} OR (job = '' AND next_profile = {{profile}}) THEN TRUE
+        WHEN {{reserves}} = 1 AND {_CAN_BE_RESERVED} THEN TRUE
+        WHEN job = '' AND next_profile = {{profile}} THEN TRUE
         WHEN kept_until > {{now}} THEN FALSE
         ELSE (SELECT {LEASE_IS_FREE} FROM lease WHERE resource = job)
     END FROM leases_lock WHERE name = substr(found, {len(WAITING_LANE) + 1})

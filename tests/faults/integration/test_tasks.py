@@ -18,6 +18,7 @@ from itertools import groupby
 
 from leasekit import add, sql
 from leasekit.tasks import Tasks
+from tests.faults.integration.task_faults import TTL_SECONDS, inject_faults
 from tests.integration.support.fork_server import forked
 from tests.integration.support.sql_process_databases import (
     POSTGRESQL,
@@ -27,8 +28,6 @@ from tests.integration.support.sql_process_databases import (
 )
 from tests.support.supervisor import Supervisor, WorkerProcess, wait_until
 
-SECONDS = 8
-TTL_SECONDS = 0.4
 INTERVALS = 0.2, 0.2, 0.3  # of each worker's schedule
 LOCKS = 3
 STEPS = 3
@@ -75,6 +74,9 @@ def run_worker(application, interval):
 
 class TaskChaosTests:
     def test_locks_and_schedules_survive_pauses_and_kills(self):
+        def add_jobs(rng):
+            return [count.add(rng.randrange(LOCKS)) for _ in range(16)]
+
         seed = int(os.environ.get("CHAOS_SEED") or 1)
         with ExitStack() as stack:
             leases = stack.enter_context(lease_database(self.engine))
@@ -86,7 +88,7 @@ class TaskChaosTests:
             add()
             for interval in INTERVALS:
                 workers.start(application, interval)
-            names, faults = self.inject_faults(workers, count, random.Random(seed))
+            names, faults = inject_faults(workers, add_jobs, random.Random(seed))
             wait_until(lambda: leases.execute(COUNT_OPEN) == [(0,)], "the queue is drained")
             self.assertEqual(workers.crashes(), [])
             events = Counter(leases.execute(LIST_EVENTS))
@@ -101,23 +103,6 @@ class TaskChaosTests:
             key for key, n in events.items() if key[1] in ("succeeded", "forgotten") and n > 1
         ]
         self.assertEqual(repeated, [])
-
-    def inject_faults(self, workers, count, rng):
-        """Return the jobs that were added meanwhile, and the number of faults of each kind."""
-        names, faults, deadline = [], Counter(), time.monotonic() + SECONDS
-        while time.monotonic() < deadline:
-            names += (count.add(rng.randrange(LOCKS)) for _ in range(16))
-            time.sleep(rng.uniform(0.02, 0.15))
-            victim, fault = rng.choice(workers.current), rng.choice(["pause", "kill"])
-            faults[fault] += 1
-            if fault == "kill":
-                victim.kill()
-                workers.replace(victim)
-            else:
-                victim.pause()
-                time.sleep(rng.uniform(1, 3.5) * TTL_SECONDS)
-                victim.resume()
-        return names, faults
 
     def check_locks(self, names, events, entries):
         for rows in entries:

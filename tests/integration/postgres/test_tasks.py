@@ -12,12 +12,13 @@ from unittest import mock
 import psycopg
 
 from leasekit import LeaseLost, OutcomeUnknown, add, connect, forget, sql
+from leasekit.backends.postgres.backend import PostgresBackend
 from leasekit.backends.postgres.session import PostgresSession, PostgresTransaction
 from leasekit.postgres import fresh
 from leasekit.records.tasks import removal
 from leasekit.tasks import Tasks
 from tests.cli import test_prefix
-from tests.integration.support.backend import PostgresMixin, PostgresQueueTestCase
+from tests.integration.support.backend import CONNECTIONS, PostgresMixin, PostgresQueueTestCase
 from tests.queue.tasks import (
     test_adding,
     test_arguments,
@@ -74,6 +75,19 @@ class AddTest(PostgresTaskTestCase, test_adding.AddTest):
         with psycopg.connect(dbname="template1") as other:
             task = self.define("task").using(connection=other)
             self.assertRaisesRegex(ValueError, "no worker would run", task.add)
+
+    def test_connection_needs_no_second_one_if_it_has_the_same_address(self):
+        connection = self.connect_application()
+        add()
+        with connection.transaction(), mock.patch.object(PostgresBackend, "read") as read:
+            self.define("task").using(connection=connection).add()
+        read.assert_not_called()
+        with (
+            connection.transaction(),
+            mock.patch.object(PostgresBackend, "has_address_of", return_value=False),
+        ):
+            self.define("other").using(connection=connection).add()
+        self.wait_until(lambda: self.query(CONNECTIONS) == [(0,)])
 
     def add_over_a_dropped_connection(self, instead):
         """Call `instead` with the first try, whose reply is then lost."""

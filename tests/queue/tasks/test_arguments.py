@@ -1,6 +1,7 @@
 """Which parameter gets the `Held`, and how the others get their arguments."""
 
 import enum
+from collections import Counter
 from collections.abc import Sequence
 from typing import Annotated, Literal, Optional
 
@@ -29,6 +30,7 @@ class Size(enum.Enum):
     WIDE = 3, 1
 
 
+type Context = Held
 type Plans = list[Plan]
 type Tree = list[Tree] | Size
 
@@ -55,7 +57,18 @@ class HeldTest(TaskTestCase):
         for function in (
             *(lambda held: type(held).__name__, lambda _held, /: type(_held).__name__),
             *(lambda _: type(_).__name__, by_type, by_alias, beside_a_string),
-            *map(annotated, ("Held", "Held | None", "Optional[Held]", Annotated[Held, 1])),
+            *map(
+                annotated,
+                (
+                    "Held",
+                    "Held | None",
+                    "Optional[Held]",
+                    Annotated[Held, 1],
+                    "None | Held",
+                    "Context",
+                    None | Held,
+                ),
+            ),
         ):
             with self.subTest(function):
                 self.assertEqual(run_job(Tasks().task(function)), "Held")
@@ -116,6 +129,13 @@ class ValueTest(TaskTestCase):
             *((Plan | None, None), (Optional["Plan"], Plan.PAID), (Plan, None)),
             *((Annotated[Plan, 1], Plan.FREE), (Literal[Plan.FREE], Plan.FREE)),
             *((int | Plan, 1), (int | Plan, Plan.FREE), (Plan | Size, Size.SMALL)),
+            *(
+                (int | Size, 1),
+                (str | Size, Size.SMALL),
+                (bool | Size, True),
+                (enum.StrEnum, "any"),
+            ),
+            (Counter[Plan], {Plan.FREE: 2}),
             *((Plans, [Plan.FREE]), (Sequence[Size], [Size.WIDE]), (Tree, Size.SMALL)),
             *((dict[Plan, Size], {Plan.FREE: Size.SMALL}), (tuple[str, Plan], ["free", Plan.FREE])),
         ]
@@ -129,6 +149,8 @@ class ValueTest(TaskTestCase):
     def test_value_that_no_member_has_is_refused(self):
         task = self.tasks.task(annotated(Plan | None))
         self.assertRaisesRegex(ValueError, "'gold' is not a valid Plan", task.add, "gold")
+        ambiguous = Tasks().task(annotated(int | Size))
+        self.assertRaisesRegex(TypeError, "would become 1", ambiguous.add, Size.SMALL)
 
     def test_frozendict_is_checked_as_a_dict_is(self):
         self.assertRaisesRegex(
@@ -140,6 +162,7 @@ class ValueTest(TaskTestCase):
         for key in {"a": [1], "b": "free"}, frozendict(b=Plan.FREE, a=(1.0,)):
             task.add(key)
         self.assertEqual(self.jobs("lock_name"), [("{'a': [1], 'b': 'free'}",)] * 2)
+        self.define("formatted", lock="{key:.3}").add(2.0)
 
 
 class ReleaseTest(TaskTestCase):

@@ -146,6 +146,16 @@ class LockTest(TaskTestCase):
         self.assertEqual(self.calls, [("task", 2), "release", ("task", 1), ("coroutine", 1)])
         self.assertEqual((self.states()[1:], self.holders()), (["done"] * 4, []))
 
+    def test_change_of_a_lock_costs_no_attempt_beside_an_open_intent(self):
+        def send(held):
+            return held.effect("step", fail, check=lambda key: "sent")
+
+        self.define("task", earlier := Tasks(), send, attempts=2).add()
+        self.work_now(earlier)
+        self.define("task", action=send, attempts=2, lock="new")
+        self.tasks.work()
+        self.assertEqual(self.jobs("state, attempts"), [("done", 2)])
+
     def test_stale_attempt_does_not_change_a_lock(self):
         name = self.define("task", lock="old").add()
         self.claim("task")

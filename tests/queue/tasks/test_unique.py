@@ -108,6 +108,16 @@ class UniqueTest(TaskTestCase):
         self.tasks.work()
         self.assertEqual(self.states(), ["done", "done", "cancelled"])
 
+    def test_absorbed_job_that_is_retried_does_not_wait_for_the_backoff(self):
+        task = self.define(
+            "task", action=lambda held: held.name == first and fail(held), unique=True, backoff=60
+        )
+        first, second = task.add(), task.add()
+        self.work_now()
+        retry(second)
+        self.work_now()
+        self.assertEqual(self.states(), ["open", "done"])
+
     def test_burst_is_unknown_until_its_run_is_resolved(self):
         def call(held):
             with suppress(RuntimeError):

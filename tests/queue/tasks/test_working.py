@@ -5,12 +5,14 @@ import os
 import re
 import signal
 import threading
+import time
 import unittest
 from contextlib import contextmanager, nullcontext
 from datetime import timedelta
 from unittest import mock
 
 from leasekit import Retry, add, coroutines, history, hold, result, status
+from leasekit.backends.base import clock
 from leasekit.records.leases import grants
 from leasekit.tasks import Tasks
 from tests.queue.tasks.support import TaskTestCase, fail
@@ -161,6 +163,26 @@ class LateTaskTest(TaskTestCase):
         self.assertEqual(result(job.name), "ran")
 
     @slow
+    def test_busy_worker_stops_claiming_until_it_can_serve_a_late_coroutine(self):
+        async def late():
+            self.calls.append("late")
+
+        def keep_busy(held):
+            """End only when the next job has begun, or when none does."""
+            if (count := len(self.calls)) == 2:
+                self.tasks.task(priority=1)(late).add()
+                self.clock.sleep(5)
+            deadline = time.monotonic() + 0.2
+            while len(self.calls) <= count and time.monotonic() < deadline:
+                time.sleep(0.001)
+
+        busy = self.define("busy", action=keep_busy)
+        for _ in range(12):
+            busy.add()
+        self.tasks.work(concurrency=2)
+        self.assertLess(self.calls.index("late"), 12)
+
+    @slow
     def test_worker_starts_its_watchdog_for_a_late_limit(self):
         def overrun(held):
             self.wait_until(lambda: self.states()[-1] == "given up")
@@ -193,10 +215,26 @@ class HoldTest(TaskTestCase):
             self.assertEqual(self.tasks.work(), [])
         self.assertEqual([len(history(name)) for name in ("sync", "async")], [2, 2])
 
-    def run_after_a_crash(self, owner):
+    def test_stale_job_publishes_nothing_through_its_hold(self):
+        def publish(held):
+            if held.epoch == 1:
+                self.expire_leases()
+                self.tasks.work()
+            with hold(f"{held.name}/file", output=self.folder / "report") as file:
+                file.output.write_text(f"epoch {held.epoch}")
+
+        self.define("task", action=publish).add()
+        self.tasks.work()
+        self.assertEqual((len(self.calls), (self.folder / "report").read_text()), (2, "epoch 2"))
+
+    def run_after_a_crash(self, owner, *, is_renewed=False):
         """Return the job's state, if that owner has its hold."""
 
         def publish(held):
+            if is_renewed and len(self.calls) < 9:
+                self.execute(
+                    f"UPDATE lease SET deadline = {clock() + 3000} WHERE resource = 'file'"
+                )
             with hold("file"):
                 pass
 
@@ -209,6 +247,9 @@ class HoldTest(TaskTestCase):
 
     def test_job_waits_for_the_hold_of_its_dead_attempt(self):
         self.assertEqual(self.run_after_a_crash("other:1"), ("done", 2))
+
+    def test_hold_that_is_being_renewed_fails_the_next_attempt(self):
+        self.assertEqual(self.run_after_a_crash("other:1", is_renewed=True), ("given up", 2))
 
     def test_hold_of_another_worker_fails_the_attempt(self):
         self.assertEqual(self.run_after_a_crash("other:12"), ("given up", 1))
