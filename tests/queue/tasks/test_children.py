@@ -162,14 +162,14 @@ class ChildTest(TaskTestCase):
         self.tasks.work()
         self.assertEqual(self.keys("child"), ["before"])
 
-    def give_up_after_adding(self):
+    def give_up_after_adding(self, name=None):
         def add_and_give_up(held):
             child.add()
             if held.epoch == 1:
                 raise GiveUp
 
         child = self.define("child", action=lambda held: epochs.append(held.epoch), keep=0)
-        epochs, parent = [], self.define("parent", action=add_and_give_up).add()
+        epochs, parent = [], self.define("parent", action=add_and_give_up).using(name=name).add()
         for _ in range(2):
             self.tasks.work()
             self.clock.sleep(60)
@@ -185,7 +185,7 @@ class ChildTest(TaskTestCase):
         self.assertEqual(self.rows("SELECT resource FROM lease"), [(parent,)])
 
     def test_keep_removes_a_child_once_its_parent_is_forgotten(self):
-        forget(self.give_up_after_adding()[0])
+        forget(self.give_up_after_adding("named")[0])  # which keeps its lease
         self.tasks.work()
         self.assertEqual(self.jobs(), [])
 
