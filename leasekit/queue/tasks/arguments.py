@@ -58,6 +58,7 @@ class TaskSignature:
 
     def __init__(self, task: str, function: Callable[..., object], lock: str | None) -> None:
         self._task = task
+        self._an_argument = f"an argument of task {task!r}"  # as errors call it
         self._function = function
         self.lock = lock
         parameters = list(read_signature(function).parameters.values())
@@ -122,9 +123,10 @@ class TaskSignature:
     def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         """Return the arguments by name, without the defaults. Raise TypeError as a call would."""
         # Most calls give the first parameters in their order. `Signature.bind` takes longer.
-        names = (*self._positional[: len(args)], *kwargs)
-        if names in self._complete_prefixes and len(names) == len(args) + len(kwargs):
-            return dict(zip(names, (*args, *kwargs.values()), strict=False))
+        arguments = dict(zip(self._positional, args, strict=False), **kwargs)
+        has_all = len(arguments) == len(args) + len(kwargs)
+        if has_all and tuple(arguments) in self._complete_prefixes:
+            return arguments
         try:
             arguments = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:
@@ -144,7 +146,7 @@ class TaskSignature:
 
     def encode(self, arguments: Mapping[str, object]) -> str | None:
         """Return a job's payload. Raise TypeError or ValueError if it cannot be stored."""
-        what = f"an argument of task {self._task!r}"
+        what = self._an_argument
         if not self._enums.types:
             return values.encode(what, arguments, is_payload=True)
         payload = values.encode(what, self._enums.to_values(arguments), is_payload=True)

@@ -48,15 +48,12 @@ def new_handler(task: Definition, profile: str = "") -> Callable[[Held], Any]:
     """
     function, signature, may_have_lock = task.function, task.signature, task.may_have_lock()
 
-    def is_ordinary(held: Held) -> bool:
-        """Return whether `_prepare` has nothing to do."""
-        is_hook = held._claim is not None and held._claim.job.task.origin == Origin.HOOK
-        return not (is_hook or may_have_lock) and signature.fits(held.payload or {})
-
     def call(held: Held) -> object:
-        if is_ordinary(held):
-            first = (held,) if signature.takes_held else ()
-            return _check_result(task, function(*first, **held.payload or {}))
+        payload = held.payload or {}
+        is_hook = held._claim and held._claim.job.task.origin == Origin.HOOK
+        if not (is_hook or may_have_lock) and signature.fits(payload):  # nothing to prepare
+            result = function(held, **payload) if signature.takes_held else function(**payload)
+            return _check_result(task, result)
         prepared = run_synchronously(_prepare(task, profile, held, is_async=False))
         return _check_result(task, prepared())
 

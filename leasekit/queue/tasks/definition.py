@@ -3,13 +3,15 @@
 import inspect
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from leasekit.queue.tasks.arguments import TaskSignature, digest, shorten_lock
 from leasekit.records import generated_names
 from leasekit.records.jobs.new_jobs import JobOptions, NewJob
 from leasekit.records.jobs.transitions import Origin
 lazy from leasekit.records.tasks.schedules import Timetable
+
+GENERATED: Final = Origin.GENERATED.value  # as plain text, which any driver takes
 
 
 class Definition(NamedTuple):
@@ -29,18 +31,16 @@ class Definition(NamedTuple):
     on_give_up: str | None  # the name of a task
     keep_seconds: float
 
-    def new_options(self, arguments: Mapping[str, object], origin: Origin | None) -> JobOptions:
+    def new_options(self, arguments: Mapping[str, object], origin: str | None) -> JobOptions:
         """Return those of a job. Raise TypeError or ValueError if it cannot be stored."""
         payload = self.signature.encode(arguments)
         lock = self.find_lock(arguments)
         key = self._find_key(arguments) if self.is_unique else None
-        return JobOptions(
-            self.queue, self.priority, 0, payload, self.name, lock, origin and str(origin), key
-        )
+        return JobOptions(self.queue, self.priority, 0, payload, self.name, lock, origin, key)
 
     def new_run(self, name: str) -> NewJob:
         """Return a run of the task's schedule."""
-        options = self.new_options({}, Origin.GENERATED)
+        options = self.new_options({}, GENERATED)
         return NewJob(name, options._replace(lock=self.find_lock({}, name)))
 
     def may_have_lock(self) -> bool:

@@ -17,11 +17,10 @@ from leasekit.holds.gate import WriteGate
 from leasekit.holds.held import Held, enclosing_work, gate_of
 from leasekit.queue import api
 from leasekit.queue.tasks.database import CurrentDatabase
-from leasekit.queue.tasks.definition import Definition
+from leasekit.queue.tasks.definition import GENERATED, Definition
 from leasekit.records import generated_names
 from leasekit.records.jobs.names import check_job_name
 from leasekit.records.jobs.new_jobs import NewJob, check_delay, check_priority
-from leasekit.records.jobs.transitions import Origin
 from leasekit.util.synchronous import run_synchronously
 from leases import to_seconds
 lazy from leasekit.queue.shared_threads import add_in_thread
@@ -196,7 +195,7 @@ class Task[**Call, Result]:
     def _new_job(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> NewJob:
         definition, name = self._definition, self._job_name
         arguments = definition.signature.bind(args, kwargs)
-        options = definition.new_options(arguments, None if name else Origin.GENERATED)
+        options = definition.new_options(arguments, None if name else GENERATED)
         if self._changes:
             must_run = bool(name) and "at_ms" in self._changes and not _is_in_retry()
             options = options._replace(**self._changes, must_not_be_cancelled=must_run)

@@ -31,11 +31,19 @@ class JobOptions(NamedTuple):
 
     def to_parameters(self) -> dict[str, str | int | None]:
         """Return those of ADD, or the fewer of ADD_PLAIN."""
-        return dict(zip(_TASK_PARAMETERS if self.task else _PLAIN_PARAMETERS, self, strict=False))
-
-
-_PLAIN_PARAMETERS: Final = JobOptions._fields[: JobOptions._fields.index("lock")]
-_TASK_PARAMETERS: Final = JobOptions._fields[: JobOptions._fields.index("must_not_be_cancelled")]
+        parameters: dict[str, str | int | None] = {
+            "queue": self.queue,
+            "priority": self.priority,
+            "delay_ms": self.delay_ms,
+            "payload": self.payload,
+            "task": self.task,
+        }
+        if self.task:
+            parameters["lock"] = self.lock
+            parameters["origin"] = self.origin
+            parameters["unique_key"] = self.unique_key
+            parameters["at_ms"] = self.at_ms
+        return parameters
 
 
 class NewJob(NamedTuple):
