@@ -28,7 +28,7 @@ class SetupFailureTest(QueueTestCase):
         self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1), ("b", "done", 1)]))
 
     def test_error_mentions_a_full_disk_even_if_sqlite_does_not(self):
-        with mounted_tmpfs(self, self.folder / "disk", "size=256k") as disk:
+        with mounted_tmpfs(self, self.folder / "disk", "size=512k") as disk:
             add("a", db=disk / "jobs.db")
             with suppress(OSError), (disk / "fill").open("wb", buffering=0) as file:
                 while file.write(bytes(4096)):
