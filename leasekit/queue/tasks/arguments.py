@@ -123,7 +123,7 @@ class TaskSignature:
     def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         """Return the arguments by name, without the defaults. Raise TypeError as a call would."""
         # Most calls give the first parameters in their order. `Signature.bind` takes longer.
-        arguments = dict(zip(self._positional, args, strict=False), **kwargs)
+        arguments: dict[str, Any] = dict(zip(self._positional, args, strict=False), **kwargs)
         has_all = len(arguments) == len(args) + len(kwargs)
         if has_all and tuple(arguments) in self._complete_prefixes:
             return arguments
