@@ -34,7 +34,7 @@ CONCURRENCY: Final = 4  # of a threaded or asyncio worker
 MAX_THINK_SECONDS: Final = 0.03  # before the step, and again after it
 # With the real backoff, a job that is interrupted four times would wait for a minute.
 NO_BACKOFF: Final = (
-    "from leasekit.records.jobs import transitions; transitions.backoff_ms = lambda _: 1"
+    "from leasekit.records.jobs import transitions; transitions.backoff_ms = lambda *_: 1"
 )
 # No renewal is ever due, so a worker cannot be stopped while it holds a lock for one.
 LONG_TTL_SECONDS: Final = 3600.0
