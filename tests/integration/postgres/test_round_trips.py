@@ -33,6 +33,7 @@ from leasekit.backends.urls import locate
 from leasekit.records.events.model import NewEvent
 from leasekit.records.events.recorder import PRUNING_INTERVAL, record_separately
 from leasekit.records.jobs.outcomes import JobResult
+from leasekit.records.schema import VERSION
 from leasekit.records.steps import store
 from leasekit.records.steps.model import Call, Caller
 from leasekit.sql import protocol
@@ -46,9 +47,9 @@ from tests.integration.support.backend import (
 from tests.integration.support.postgres import commit_reply_proxy
 from tests.support.holds import TIMEOUT_SECONDS
 
-START_ATTEMPT = """
+START_ATTEMPT = f"""
 DELETE FROM leases_queue; DELETE FROM lease; DELETE FROM sink; DELETE FROM leases_effect;
-DELETE FROM leases_event; UPDATE leases_schema SET version = 5;
+DELETE FROM leases_event; UPDATE leases_schema SET version = {VERSION};
 INSERT INTO lease VALUES ('job', 'A', 1, 9e12); INSERT INTO sink VALUES ('job', 1, 0, 0)
 """
 ADD_JOB = """
