@@ -210,20 +210,16 @@ class ThirdVersionPrivilegeTest(PrivilegeTest):
 
 class FifthVersionPrivilegeTest(PrivilegeTest):
     release = "0.28.0"
-    queue_table = (
-        "leases_queue, leases_installation, leases_generation, leases_fence, leases_operation, "
-        "leases_effect, leases_event, leases_retention, leases_lock, leases_schedule"
-    )
-
-
-class FourthVersionPrivilegeTest(PrivilegeTest):
-    release = "0.27.0"
     queue_table = "leases_queue"
 
     def setUp(self) -> None:
         super().setUp()
         tables = f"ALL TABLES IN SCHEMA {self.schema}"
         self.execute(f"GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO {self.role}")
+
+
+class FourthVersionPrivilegeTest(FifthVersionPrivilegeTest):
+    release = "0.27.0"
 
     def test_tables_of_tasks_get_the_row_security_of_the_queue(self) -> None:
         self.execute("ALTER TABLE leases_queue ENABLE ROW LEVEL SECURITY")
