@@ -205,8 +205,6 @@ async def _check_file(adapter: Adapter, own: Backend | None) -> None:
     if own is None:
         return
     ((file,),) = await adapter.execute(GET_FILE, {})
-    if file == own.address:
-        return
     paths = file, own.address
     if own.is_server or not (all(map(os.path.exists, paths)) and os.path.samefile(*paths)):
         raise _other_database_error(own)

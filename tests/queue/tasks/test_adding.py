@@ -6,6 +6,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta, timezone
@@ -235,6 +236,16 @@ class AddTest(TaskTestCase):
         with mock.patch.dict(os.environ, LEASES_DB=""):
             add_job(task)
         self.assertEqual(status(db=self.folder / "shop.db").counts["waiting"], 2)
+
+    @sqlite_only
+    @unittest.skipUnless(os.name == "posix", "requires POSIX")
+    def test_connection_to_a_deleted_file_is_refused(self):
+        connection, db = self.connect_application(), (self.folder / "shop.db").resolve()
+        add(db=db)
+        connection.execute("SELECT 1 FROM leases_queue").fetchall()
+        db.unlink()
+        task = self.define("task", Tasks(db)).using(connection=connection)
+        self.assertRaisesRegex(ValueError, "no worker would run", task.add)
 
     @slow
     @sqlite_only
