@@ -138,9 +138,10 @@ class LockTest(TaskTestCase):
         self.define("task", Tasks()).add(1)
         self.define("coroutine", Tasks(), lock="old").add(1)
         self.define("task", Tasks(), lock="old").add(2)
-        self.define("task", lock="user/{key}", attempts=1)
+        # A job that is requeued waits a millisecond, in which an existing "release" could pass it.
+        release = self.define("release", action=lambda held: self.expire_leases()).using(name="one")
+        self.define("task", action=lambda held: release.add(), lock="user/{key}", attempts=1)
         self.tasks.task(lock="user/{key}", attempts=1)(coroutine)
-        self.define("release", action=lambda held: self.expire_leases(), priority=-1).add()
         self.claim("holder")
         self.tasks.work()
         self.assertEqual(self.calls, [("task", 2), "release", ("task", 1), ("coroutine", 1)])
