@@ -7,6 +7,8 @@ Each lease is renewed every third of its TTL. When a renewal does not succeed:
 - If the database fails, the renewal is retried until the lease expires. A transient error is then
   retried for one more TTL. After that, the work is cancelled with the database's error. Leases
   whose rows are locked are tried in turn, so with several of them the cancellation comes later.
+- If a fenced transaction of this process has the database's write lock, the renewal is retried for
+  as long as that lasts.
 - If the reply to claiming it again is lost, the thread cannot tell its own new epoch from a
   takeover, and cancels the work with `LeaseLost`. A queue worker then requeues the job.
 - If the thread itself fails, the work of every lease is cancelled with that exception.
@@ -23,6 +25,7 @@ from leasekit.backends.base import Backend, clock
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
+from leasekit.backends.sqlite.own_lock import find_own_lock
 from leasekit.holds.lease_client import LeaseClient
 from leasekit.records.leases import grants
 from leasekit.util.suspension import prevent_suspension
@@ -42,8 +45,11 @@ RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError, OverflowError  # anything els
 class _Renewal:
     """The schedule of one lease. `due` is the monotonic time of its next renewal."""
 
-    def __init__(self, client: LeaseClient, ttl_seconds: float, outage: OutageView) -> None:
+    def __init__(
+        self, client: LeaseClient, backend: Backend, ttl_seconds: float, outage: OutageView
+    ) -> None:
         self.client = client
+        self._backend = backend
         self._outage = outage
         self._ttl_seconds = ttl_seconds
         self._schedule(client.lease)
@@ -74,6 +80,10 @@ class _Renewal:
         self._outage.note_error(error)
         if isinstance(error, LeaseLost):
             self.give_up(error)
+        elif find_own_lock(self._backend):  # so nobody can take over
+            self._retry_after_expiry = None
+            self.client.stop.is_database_unavailable = False
+            self.postpone()
         elif not self.has_expired():
             self.postpone()
         else:
@@ -101,6 +111,7 @@ class RenewalScheduler:
     """Owns the renewal thread, which runs only while there are leases to renew."""
 
     def __init__(self, backend: Backend, ttl_ms: int, outage: OutageView | None = None) -> None:
+        self._backend = backend
         self._outage = outage or OutageView(ttl_ms / 1000)
         self._ttl_ms = ttl_ms
         self._ttl_seconds = ttl_ms / 1000
@@ -117,7 +128,9 @@ class RenewalScheduler:
         """Renew each lease for as long as its `needs_renewal()` is true."""
         with self._lock:
             self._drop_finished()
-            self._renewals += [_Renewal(each, self._ttl_seconds, self._outage) for each in clients]
+            self._renewals += [
+                _Renewal(each, self._backend, self._ttl_seconds, self._outage) for each in clients
+            ]
             if self._is_running or not clients:
                 return
             self._is_running = True

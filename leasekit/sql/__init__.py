@@ -12,8 +12,7 @@
                     session.add(order)
 
 The application's database is SQLite 3.35 or later, or PostgreSQL. For `add`, it must be the lease
-database. For `fence` it need not be, and cannot be the same SQLite file. Each function takes one of
-these as `connection`:
+database. For `fence` it need not be. Each function takes one of these as `connection`:
 
 - A `sqlite3.Connection` or a `psycopg.Connection`. The latter must not be in pipeline mode.
 - A SQLAlchemy 2 `Connection`, `Session` or `scoped_session` that uses `sqlite3`, psycopg or
@@ -106,8 +105,10 @@ def fence(connection: object, held: Held) -> None:
     the connection's timeout, and on PostgreSQL after one `ttl`. The exception is the driver's. On
     PostgreSQL, a hold logs a warning and keeps waiting, and so does a job while it runs an effect.
 
-    Commit before the block or handler ends. If the transaction is still open then, a hold with
-    `once=True` raises `RuntimeError`. A job fails its attempt, and the transaction is rolled back.
+    Commit before the block or handler ends. A hold with `once=True` raises `RuntimeError`, and a
+    job fails its attempt, if the transaction is still open then, or if its writes were discarded
+    with neither an exception nor a requested rollback. A job's open transaction is rolled back.
+    On a `sqlite3` connection, the function replaces the trace callback.
 
     The commit is durable before the work counts as complete, even with `synchronous_commit = off`
     or `PRAGMA synchronous = NORMAL`. If a setting prevents that, the function logs one warning.
@@ -126,9 +127,11 @@ def fence(connection: object, held: Held) -> None:
         Superseded: Another holder has fenced this database since this one's first call, although
             the lease database confirms the lease. A subclass of `LeaseLost`.
         TimeoutError: The work has run longer than its `limit`.
-        ValueError: The connection is in autocommit mode, its SQLite file is the lease database, or
-            `held` did not come from `hold` or `work`.
-        RuntimeError: The caller is a forked child of the process that holds the lease.
+        ValueError: The connection is in autocommit mode, or `held` did not come from `hold` or
+            `work`.
+        TypeError: The driver's release lacks a hook that shows how the transaction ends.
+        RuntimeError: The caller is a forked child of the process that holds the lease, or an
+            earlier transaction of this work was lost.
         ServerError: The lease database is unavailable. On SQLite, the exception is `sqlite3.Error`.
     """
     run_synchronously(protocol.fence(adapt(connection, is_async=False), held))
@@ -153,7 +156,7 @@ def seal(connection: object, held: Held) -> None:
     run_synchronously(protocol.seal(adapt(connection, is_async=False), held))
 
 
-def record_once(connection: object, held: Held, step: str) -> bool:
+def record_once(connection: object, held: Held, step: str, *, skip_repeats: bool = False) -> bool:
     """Record a step in the current transaction, and return whether the caller should perform it.
 
     Call `fence` first, and make the step's writes in the same transaction. They then take effect
@@ -168,17 +171,21 @@ def record_once(connection: object, held: Held, step: str) -> bool:
         held: What a `hold` block with `once=True` or the queue's handler received.
         step: Identifies the step within the job, such as `f"order/{order.id}"`. It must be the same
             in every attempt, and must not be empty or contain NUL.
+        skip_repeats: Return False for a step that this attempt has already used, instead of
+            refusing it. Pass True if one item can appear twice, as in pages that overlap.
 
     Returns:
         False if any attempt has committed this step, and otherwise True.
 
     Raises:
-        ValueError: The step was already used in this attempt and no fenced transaction has rolled
-            back since, `fence` was not called, or the hold does not have `once=True`.
+        ValueError: The step was already used in this attempt, the transaction is not fenced, or
+            the hold does not have `once=True`. After a rollback, the work can start again. If it
+            repeats a step but never reaches one that was rolled back, it fails when it ends.
         GiveUp: The step is new, and this attempt has skipped an earlier one's; see
             `Held.require_replay`.
     """
-    return run_synchronously(protocol.record_once(adapt(connection, is_async=False), held, step))
+    adapter = adapt(connection, is_async=False)
+    return run_synchronously(protocol.record_once(adapter, held, step, skip_repeats=skip_repeats))
 
 
 def prune(connection: object, *, before: float | timedelta, db: DatabaseArgument = None) -> int:

@@ -85,18 +85,22 @@ async def seal(connection: object, held: Held) -> None:
     await protocol.seal(adapt(connection, is_async=True), held)
 
 
-async def record_once(connection: object, held: Held, step: str) -> bool:
+async def record_once(
+    connection: object, held: Held, step: str, *, skip_repeats: bool = False
+) -> bool:
     """Record a step in the current transaction, and return whether the caller should perform it.
 
     Args:
         connection: The connection or session that was given to `fence`.
         held: What a `hold` block with `once=True` or the queue's handler received.
         step: Identifies the step within the job.
+        skip_repeats: Return False for a step that this attempt has already used.
 
     Returns:
         False if any attempt has committed this step, and otherwise True.
     """
-    return await protocol.record_once(adapt(connection, is_async=True), held, step)
+    adapter = adapt(connection, is_async=True)
+    return await protocol.record_once(adapter, held, step, skip_repeats=skip_repeats)
 
 
 async def prune(

@@ -8,6 +8,7 @@ from typing import Any
 lazy import asyncio
 
 from leasekit.backends.base import Session
+from leasekit.backends.sqlite.own_lock import own_locks, refuse_own_lock
 from leasekit.holds.calls import ActiveCall, ticks
 from leasekit.holds.effects import protocol
 from leasekit.holds.effects.call_site import caller_of
@@ -77,10 +78,20 @@ class StepCall(ActiveCall):
 
     async def run[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a session, and stop the work if its lease is lost."""
+        if own_locks:
+            self._refuse_own_lock()
         try:
             return await self.gate.call_database(operation, is_async=self._is_async)
         except LeaseLost as error:
             self.gate.abandon(error)
+            raise
+
+    def _refuse_own_lock(self) -> None:
+        """Decide the work, or a framework could pass the refusal to its model and go on."""
+        try:
+            refuse_own_lock(self.gate.session.backend, is_async=self._is_async)
+        except RuntimeError as error:
+            self.decide(error)
             raise
 
     async def sleep(self, seconds: float) -> None:

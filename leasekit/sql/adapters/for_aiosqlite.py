@@ -1,6 +1,7 @@
 """The adapter for aiosqlite. Only `leasekit.langgraph` uses it, for transactions of its own."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
 from typing import Any
 
 from leasekit.backends.base import Parameters, Row
@@ -12,6 +13,7 @@ from leasekit.sql.adapters.base import (
     decode_rows,
     describe_sqlite,
 )
+from leasekit.sql.endings import Ending
 
 
 class AiosqliteAdapter(Adapter):
@@ -35,6 +37,9 @@ class AiosqliteAdapter(Adapter):
     async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
         """Watch the connection, which cannot be queried without its event loop."""
         return TransactionWatch(self.has_transaction)
+
+    async def watch_ending(self, ending: Ending, listeners: ExitStack) -> None:
+        """Install no hook, because this library ends each of its transactions."""
 
     def has_transaction(self) -> bool:
         """Return whether a transaction is open."""

@@ -1,0 +1,80 @@
+"""Know when a fenced transaction of this process has the write lock of a lease database.
+
+Nobody can take a lease over meanwhile, so that lock is no reason to stop any work. The code inside
+the transaction must not write on another connection, because it would wait for itself.
+"""
+
+import os
+import threading
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Final
+
+from leasekit.backends.base import Backend
+from leasekit.errors import mark_final
+from leasekit.util.context import current_task, new_variable
+
+WOULD_WAIT: Final = (
+    "this call would wait for its caller's own fenced transaction, which has the write lock of "
+    "{!r}; make an effect or any other call before or after that transaction, and add a job with "
+    "leasekit.sql.add(connection, ...) or using(connection=...)"
+)
+
+
+class OwnLock:
+    """One fenced transaction, which the current thread or task has begun.
+
+    Attributes:
+        holder: The work that has fenced it.
+    """
+
+    def __init__(self, backend: Backend, holder: object, is_open: Callable[[], bool]) -> None:
+        self.holder = holder
+        self._path = os.path.realpath(backend.address)
+        self._is_open = is_open
+        self._token = object()  # for the context, which must not keep the work alive
+        self._pid, self._thread_id, self._task = os.getpid(), threading.get_ident(), current_task()
+
+    def add(self) -> None:
+        """Make the lock known."""
+        _latest.set(self._token)
+        own_locks.add(self)
+
+    def remove(self) -> None:
+        """Undo `add`."""
+        own_locks.discard(self)
+
+    def is_on(self, path: str) -> bool:
+        """Return whether the transaction still has the lock of a database, given its real path."""
+        return path == self._path and self._pid == os.getpid() and self._is_open()
+
+    def is_callers(self, *, is_async: bool) -> bool:
+        """Return whether the transaction cannot end before the current call has."""
+        if _latest.get() is self._token:
+            return True
+        is_other_task = is_async and current_task() is not self._task
+        return self._thread_id == threading.get_ident() and not is_other_task
+
+
+own_locks: Final = set[OwnLock]()
+_latest: Final[ContextVar[object]] = new_variable("own_lock", None)
+
+
+def find_own_lock(backend: Backend) -> OwnLock | None:
+    """Return the fenced transaction of this process that has the lock of a database."""
+    if not own_locks or backend.is_server:
+        return None
+    path = os.path.realpath(backend.address)
+    return next((each for each in own_locks.copy() if each.is_on(path)), None)
+
+
+def has_own_lock(backend: Backend, *, is_async: bool = False) -> bool:
+    """Return whether the caller is inside such a transaction."""
+    lock = find_own_lock(backend)
+    return lock is not None and lock.is_callers(is_async=is_async)
+
+
+def refuse_own_lock(backend: Backend, *, is_async: bool = False) -> None:
+    """Raise RuntimeError if the caller is inside such a transaction."""
+    if has_own_lock(backend, is_async=is_async):
+        raise mark_final(RuntimeError(WOULD_WAIT.format(backend.address)))

@@ -1,0 +1,1 @@
+"""Tell an `Ending` how each driver ends a transaction."""

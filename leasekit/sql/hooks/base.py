@@ -1,0 +1,114 @@
+"""What the hooks of several drivers share."""
+
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from inspect import iscoroutinefunction
+from typing import Any, Final
+
+from leasekit.backends.base import LIBPQ_IN_ERROR
+from leasekit.sql.endings import Ending
+from leases import raise_if_interrupt
+
+# PostgreSQL's counters of rows include earlier transactions, so its locks show who has written.
+_LOCKS: Final = """
+SELECT FROM pg_catalog.pg_lock_status() AS locks LEFT JOIN pg_catalog.pg_class ON oid = relation
+WHERE pid = pg_backend_pid() AND locktype = 'relation'
+AND mode NOT IN ('AccessShareLock', 'RowShareLock')
+"""
+_HAS_WRITES: Final = f"""EXISTS ({_LOCKS} AND coalesce(
+    relkind NOT IN ('i', 'I', 'S', 't') AND relpersistence <> 't'
+    AND relname NOT IN ('leases_fence', 'leases_operation'), true
+))"""
+_IS_FENCED: Final = f"EXISTS ({_LOCKS} AND relname = 'leases_fence')"
+# Each returns a row if its condition holds for the open transaction.
+FIND_FENCED_WRITES: Final = f"SELECT 1 WHERE {_IS_FENCED} AND {_HAS_WRITES}"
+FIND_UNFENCED_WRITES: Final = f"""
+SELECT 1 WHERE txid_current_if_assigned() IS NOT NULL AND NOT {_IS_FENCED} AND {_HAS_WRITES}
+"""
+FIND_FENCE: Final = f"SELECT 1 WHERE {_IS_FENCED}"
+
+Around = Callable[..., Iterator[None]]  # takes a method's arguments, and yields for its call
+
+
+class _Wrapper:
+    """Stands in for a method of one object."""
+
+    def __init__(self, method: Callable[..., Any], around: Around, *, is_own: bool) -> None:
+        self.method = method
+        self.is_own = is_own  # the method was an attribute of the object, and not of its class
+        self.is_removed = False
+        self._around = contextmanager(around)
+        self._is_async: bool = (
+            method._is_async if type(method) is _Wrapper else iscoroutinefunction(method)
+        )
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        if self.is_removed:
+            return self.method(*args, **kwargs)
+        if self._is_async:
+            return self._call_async(*args, **kwargs)
+        with self._around(*args):
+            return self.method(*args, **kwargs)
+
+    async def _call_async(self, *args: Any, **kwargs: Any) -> Any:
+        with self._around(*args):
+            return await self.method(*args, **kwargs)
+
+
+def wrap(ending: Ending, target: Any, name: str, around: Around) -> None:
+    """Run a generator around each call of one object's method, until the hooks are removed."""
+    if not (hasattr(target, name) and hasattr(target, "__dict__")):
+        raise missing_hook_error(target, name)
+    wrapper = _Wrapper(getattr(target, name), around, is_own=name in vars(target))
+    ending.hooks.callback(_unwrap, target, name, wrapper)
+    setattr(target, name, wrapper)
+
+
+def _unwrap(target: Any, name: str, wrapper: _Wrapper) -> None:
+    """Two holders can have wrapped the method, and can finish in either order."""
+    wrapper.is_removed = True
+    while type(outermost := vars(target).get(name)) is _Wrapper and outermost.is_removed:
+        if outermost.is_own:
+            setattr(target, name, outermost.method)
+        else:
+            delattr(target, name)
+
+
+def missing_hook_error(target: object, name: str) -> TypeError:
+    """Return the error for a release of a driver that cannot be watched."""
+    kind = f"{type(target).__module__}.{type(target).__qualname__}"
+    return TypeError(
+        f"cannot fence this connection, because {kind} has no hook {name!r} that shows how a "
+        "transaction ends; upgrade leases, or use an earlier release of the driver"
+    )
+
+
+def has_failed(driver: object) -> bool:
+    """Return whether libpq knows that the open transaction can only roll back."""
+    return getattr(getattr(driver, "info", None), "transaction_status", 0) == LIBPQ_IN_ERROR
+
+
+def has_row(connection: Any, query: str) -> bool | None:
+    """Run a query on a connection of the DB-API. Return None if it fails."""
+    try:
+        with closing(connection.cursor()) as cursor:
+            cursor.execute(query)
+            return cursor.fetchone() is not None
+    except Exception as error:
+        raise_if_interrupt(error)
+        return None
+
+
+def watch_writes(ending: Ending, connection: Any, driver: Any) -> Callable[[], bool]:
+    """Return a function that says whether a rollback of the fenced transaction would lose writes.
+
+    `connection` is that of the DB-API, and differs from `driver` if that is asynchronous. SQL that
+    no hook sees can have committed the transaction.
+    """
+    if not hasattr(driver, "total_changes"):
+        return lambda: (
+            has_row(connection, FIND_FENCE if ending.has_writes else FIND_FENCED_WRITES)
+            is not False
+        )
+    changes = driver.total_changes
+    return lambda: driver.in_transaction and (ending.has_writes or driver.total_changes > changes)

@@ -1,0 +1,121 @@
+"""The hooks for psycopg 3, which has no events.
+
+A `transaction` block has begun before `fence` is called, so its exit cannot be wrapped. It passes
+through the connection's `wait`, as every other command does.
+"""
+
+import re
+import sys
+from collections.abc import Iterator
+from types import FrameType
+from typing import Any, Final, Literal
+
+import psycopg
+from psycopg.pq import ExecStatus, TransactionStatus
+
+from leasekit.sql.endings import COMMENTS, Ending, find_caller
+from leasekit.sql.hooks.base import FIND_FENCED_WRITES, FIND_UNFENCED_WRITES, has_failed, wrap
+
+COMMAND: Final = re.compile(rf"(?is){COMMENTS}(?:(COMMIT|END)|ROLLBACK|ABORT)\b(?!.*\bTO\b)")
+
+Command = Literal["commit", "rollback", "exit", ""]  # "exit" is that of a `transaction` block
+
+
+class PsycopgHooks:
+    """Watches a synchronous or an asynchronous connection."""
+
+    def __init__(self, ending: Ending, connection: psycopg.BaseConnection[Any]) -> None:
+        self._ending, self._connection, self._pgconn = ending, connection, connection.pgconn
+        wrap(ending, connection, "wait", self._wait)
+        wrap(ending, connection, "rollback", self._roll_back)
+        wrap(ending, connection, "close", self._close)
+        ending.check_at_end = self._check_later_transaction
+
+    def _wait(self, *_: object) -> Iterator[None]:
+        ending, had_failed = self._ending, has_failed(self._connection)
+        if ending.suspect_step:
+            self._note_later_command(_find_command())
+        try:
+            yield
+        except BaseException:
+            if self._pgconn.transaction_status == TransactionStatus.IDLE:
+                ending.stop()  # the caller knows that its commit has failed
+            raise
+        if ending.is_open and self._pgconn.transaction_status == TransactionStatus.IDLE:
+            self._note_end(_find_command(), had_failed=had_failed)
+
+    def _note_end(self, command: Command, *, had_failed: bool) -> None:
+        """The server answers the COMMIT of a transaction that has failed with a rollback."""
+        if had_failed and command in ("commit", "exit"):
+            self._ending.note_failed_commit(sys.exception() if command == "exit" else None)
+        elif command == "commit":
+            self._ending.note_commit()
+        else:
+            self._ending.stop()
+
+    def _note_later_command(self, command: Command) -> None:
+        if self._ending.caller != find_caller():  # a pool has lent the connection again
+            self._ending.stop()
+        elif command:
+            self._check_later_transaction()
+            if command == "commit":
+                self._ending.note_commit()
+            else:
+                self._ending.stop()
+
+    def _roll_back(self) -> Iterator[None]:
+        """A pool rolls back a connection that is returned in a transaction."""
+        if (frame := _find_method()) and frame.f_globals["__name__"].startswith("psycopg_pool"):
+            self._note_close()
+        yield
+
+    def _close(self) -> Iterator[None]:
+        self._note_close()
+        yield
+
+    def _note_close(self) -> None:
+        self._check_later_transaction()
+        self._ending.note_close(
+            sys.exception(),
+            lambda: self._ending.has_writes or self._has_row(FIND_FENCED_WRITES) is not False,
+        )
+
+    def _check_later_transaction(self) -> None:
+        """Ask the server, because no hook sees the statements of a cursor that already exists."""
+        ending = self._ending
+        is_suspect = ending.suspect_step and ending.caller == find_caller()
+        if is_suspect and self._has_row(FIND_UNFENCED_WRITES):
+            ending.note_split()
+
+    def _has_row(self, query: str) -> bool | None:
+        """Query the open transaction through libpq. Return None if that is impossible."""
+        pgconn = self._pgconn
+        if pgconn.transaction_status != TransactionStatus.INTRANS or pgconn.pipeline_status:
+            return None
+        pgconn.exec_(b"SAVEPOINT leases_check")  # a hosting service can withhold the locks
+        result = pgconn.exec_(query.encode())
+        pgconn.exec_(b"ROLLBACK TO leases_check; RELEASE leases_check")
+        return bool(result.ntuples) if result.status == ExecStatus.TUPLES_OK else None
+
+
+def _find_method() -> FrameType | None:
+    """Return the innermost frame of psycopg or its pool, which has called the wrapped method."""
+    frame: FrameType | None = sys._getframe()
+    while frame and not frame.f_globals.get("__name__", "").startswith("psycopg"):
+        frame = frame.f_back
+    return frame
+
+
+def _find_command() -> Command:
+    """Return how the public method that has called `wait` ends a transaction, if it does."""
+    if (frame := _find_method()) is None:
+        return ""
+    name, arguments = frame.f_code.co_name, frame.f_locals
+    if name in ("commit", "tpc_commit"):
+        return "commit"
+    if name in ("__exit__", "__aexit__") and hasattr(arguments["self"], "force_rollback"):
+        return "rollback" if arguments["self"].force_rollback else "exit"
+    query = arguments.get("query")
+    if isinstance(query, str) and (match := COMMAND.match(query)):
+        return "commit" if match[1] else "rollback"
+    return "rollback" if name in ("rollback", "tpc_rollback") else ""

@@ -1,0 +1,204 @@
+"""The hooks for SQLAlchemy 2. Its events do not tell `close` from `rollback`, so some are wrappers.
+
+With asyncio, they run in a greenlet, which has neither the caller's frames nor its exception.
+"""
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from types import FrameType
+from typing import Any
+lazy import asyncio
+
+from sqlalchemy import Connection, event
+from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.orm import Session
+
+from leasekit.records.events.exceptions import walk_exceptions
+from leasekit.sql.endings import Ending
+from leasekit.sql.hooks.base import has_failed, has_row, watch_writes, wrap
+
+
+class SQLAlchemyHooks:
+    """Watches a connection, and the session that uses it, if there is one.
+
+    Args:
+        ending: Gets the reports.
+        listeners: Removes the listeners. SQLAlchemy cannot do that while it is calling one.
+        target: The synchronous session or connection that was fenced.
+        connection: Its connection.
+    """
+
+    def __init__(
+        self,
+        ending: Ending,
+        listeners: ExitStack,
+        target: Connection | Session,
+        connection: Connection,
+    ) -> None:
+        self._ending, self._listeners, self._connection = ending, listeners, connection
+        self._session = target if isinstance(target, Session) else None
+        self._transaction = transaction = self._session and self._session.get_transaction()
+        self._dbapi: Any = connection.connection.dbapi_connection
+        self._driver = connection.connection.driver_connection
+        self._is_async = connection.dialect.is_async
+        self._would_lose_writes = watch_writes(ending, self._dbapi, self._driver)
+        self._is_closing = self._has_unflushed = self._has_rolled_back = False
+        self._listen(connection, "commit", self._note_commit)
+        self._listen(connection, "rollback", self._note_rollback)
+        wrap(ending, connection, "close", self._close_connection)
+        if self._session:
+            wrap(ending, self._session, "close", self._close_session)
+            wrap(ending, self._session, "rollback", self._roll_back_session)
+            wrap(ending, transaction, "commit", self._commit_session)
+            wrap(ending, transaction, "rollback", self._roll_back_session)
+            wrap(ending, transaction, "close", self._close_transaction)
+        ending.note_failure = self._note_failure
+        ending.check_at_end = self._check_at_end
+
+    def _listen(self, source: object, name: str, listener: Callable[..., None]) -> None:
+        event.listen(source, name, listener)
+        self._listeners.callback(event.remove, source, name, listener)
+
+    # ---- The connection
+
+    def _note_commit(self, _: Connection) -> None:
+        ending = self._ending
+        if not ending.is_open:
+            return
+        # asyncpg does not say whether the transaction has failed.
+        is_asyncpg = self._connection.dialect.driver == "asyncpg"
+        if has_failed(self._driver) or (is_asyncpg and not has_row(self._dbapi, "SELECT 1")):
+            ending.note_failed_commit()
+            return
+        ending.note_commit(_find_awaiting_frame() if self._is_async else None)
+        if ending.suspect_step:
+            self._watch_statements(self._connection)
+        if ending.suspect_step and self._session:
+            self._listen(self._session, "after_begin", self._note_next_connection)
+
+    def _note_rollback(self, _: Connection) -> None:
+        ending = self._ending
+        if ending.is_open and self._is_closing:
+            error = self._find_exception()
+            ending.note_close(error, lambda: self._has_unflushed or self._would_lose_writes())
+        elif ending.is_open and ending.is_new(sys.exception()) and self._is_in_session():
+            self._has_rolled_back = True  # as a flush does, whose error the caller can catch
+        else:
+            self._check_refusal()
+            ending.stop()
+
+    def _close_connection(self) -> Iterator[None]:
+        """A session closes its connection after each commit, and goes on with another."""
+        yield from self._closing()
+        if not self._session:
+            self._check_refusal()
+            self._stop()
+
+    def _closing(self) -> Iterator[None]:
+        was_closing, self._is_closing = self._is_closing, True
+        try:
+            yield
+        finally:
+            self._is_closing = was_closing
+
+    def _stop(self) -> None:
+        self._ending.stop()
+        self._listeners.close()
+
+    # ---- The session
+
+    def _close_session(self) -> Iterator[None]:
+        """It forgets its pending changes before it closes its transaction."""
+        self._note_unflushed()
+        self._check_refusal()
+        yield
+        if not self._ending.is_open:  # or else it has only joined the connection's transaction
+            self._stop()
+
+    def _roll_back_session(self, *_: object) -> Iterator[None]:
+        self._note_unflushed()
+        self._check_refusal()
+        self._ending.stop()
+        yield
+
+    def _note_unflushed(self) -> None:
+        if (session := self._session) and (
+            session.new or session.deleted or any(map(session.is_modified, session.dirty))
+        ):
+            self._has_unflushed = True
+            self._ending.note_later_write()
+
+    def _commit_session(self, *_: object) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self._ending.stop()  # the caller knows that it has failed
+            raise
+
+    def _close_transaction(self, *_: object) -> Iterator[None]:
+        if self._has_rolled_back:
+            self._note_failed_flush(self._find_exception())
+        yield from self._closing()
+
+    def _is_in_session(self) -> bool:
+        return self._session is not None and self._session.get_transaction() is self._transaction
+
+    def _note_failed_flush(self, error: BaseException | None) -> None:
+        if self._session and not self._session.is_active:
+            self._ending.note_failed_commit(error)
+        self._ending.stop()
+
+    def _check_at_end(self) -> None:
+        if self._has_rolled_back:
+            self._note_failed_flush(None)
+        elif self._ending.suspect_step:
+            self._note_unflushed()
+
+    # ---- After a step was committed early
+
+    def _note_next_connection(self, _: Session, __: object, connection: Connection) -> None:
+        is_new = connection.engine is self._connection.engine and connection is not self._connection
+        if self._ending.suspect_step and is_new:
+            self._watch_statements(connection)
+
+    def _watch_statements(self, connection: Connection) -> None:
+        def note(_: Connection, __: object, statement: str, *___: object) -> None:
+            if self._ending.suspect_step:
+                self._ending.note_statement(statement)
+
+        self._listen(connection, "before_cursor_execute", note)
+
+    def _check_refusal(self) -> None:
+        if self._ending.suspect_step:
+            self._note_failure(self._find_exception())
+
+    def _note_failure(self, error: BaseException | None) -> None:
+        """A `begin` block refuses every statement that follows a commit inside it."""
+        if self._ending.suspect_step and InvalidRequestError in map(type, walk_exceptions(error)):
+            self._ending.note_split()
+
+    def _find_exception(self) -> BaseException | None:
+        if not self._is_async:
+            return sys.exception()
+        error: BaseException | None = self._dbapi.run_async(_find_awaiting_exception)
+        return sys.exception() or error
+
+
+def _find_awaiting_frame() -> FrameType | None:
+    from greenlet import getcurrent  # type: ignore[import-untyped, unused-ignore]
+
+    frame: FrameType | None = getcurrent().parent.gr_frame
+    return frame
+
+
+async def _find_awaiting_exception(_: object) -> BaseException | None:
+    """`async with` closes in a task of its own, and waits for that in `__aexit__`."""
+    graph = asyncio.capture_call_graph()
+    frames = (
+        [entry.frame for each in graph.awaited_by for entry in each.call_stack] if graph else []
+    )
+    exits = (frame for frame in frames if frame.f_code.co_name == "__aexit__")
+    values = (value for frame in exits for value in frame.f_locals.values())
+    errors = (value for value in values if isinstance(value, BaseException))
+    return sys.exception() or next(errors, None)

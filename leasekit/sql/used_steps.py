@@ -1,0 +1,71 @@
+"""Tell two items with the same step of `record_once` from work that has started again.
+
+After a rollback, a step can come a second time because the work is repeating itself. It then also
+reaches a step that was rolled back. A loop that has only skipped a bad item never does.
+"""
+
+from collections.abc import Hashable
+from dataclasses import dataclass, field
+
+from leasekit.errors import mark_final
+
+type StepKey = tuple[Hashable, str]  # a database and a step
+
+
+def reused_step_error(step: str) -> ValueError:
+    """Return the error for a step that one attempt has used twice."""
+    message = (
+        f"step {step!r} was already used in this attempt; give each item its own step or, if the "
+        "same item can come again, pass skip_repeats=True to record_once"
+    )
+    return mark_final(ValueError(message))
+
+
+@dataclass(eq=False)
+class UsedSteps:
+    """The steps that one holder has given to `record_once`."""
+
+    _all: set[StepKey] = field(default_factory=set)
+    _recent: set[StepKey] = field(default_factory=set)  # since the work could have started again
+    _uncommitted: set[StepKey] = field(default_factory=set)  # inserted since the latest `fence`
+    _undone: set[StepKey] = field(default_factory=set)  # rolled back, and not reached again
+    _suspect: str | None = None  # repeated since then
+
+    def has_seen(self, key: StepKey) -> bool:
+        """Return whether this attempt has used a step."""
+        return key in self._all
+
+    def is_recent(self, key: StepKey) -> bool:
+        """Return whether nothing has failed since this attempt has used a step."""
+        return key in self._recent
+
+    def add(self, key: StepKey, *, is_new: bool) -> None:
+        """Note a step, and whether it was inserted."""
+        if key in self._undone:
+            self._undone.clear()
+            self._suspect = None
+        self._all.add(key)
+        self._recent.add(key)
+        if is_new:
+            self._uncommitted.add(key)
+
+    def suspect(self, step: str) -> bool:
+        """Note a step that has come again after a failure. Return whether `check` must decide."""
+        if self._undone:
+            self._suspect = self._suspect or step
+        return bool(self._undone)
+
+    def allow_restart(self) -> None:
+        """Note a failure, after which the work can start again."""
+        self._recent.clear()
+
+    def note_fence(self, *, has_rolled_back: bool) -> None:
+        """Note how the previous transaction has ended."""
+        if has_rolled_back:
+            self.allow_restart()
+            self._undone |= self._uncommitted
+        self._uncommitted = set()
+
+    def check(self) -> ValueError | None:
+        """Return the error for work that ends after it has skipped the second of two items."""
+        return None if self._suspect is None else reused_step_error(self._suspect)
