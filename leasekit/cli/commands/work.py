@@ -32,8 +32,8 @@ DEFAULT_ATTEMPTS: Final = 5
 USAGE: Final = """\
 [--queue Q]... [-j N] [--forever] [--grace TIME]
                    [--output PATTERN [--stdout]] [--attempts N] [--ttl TIME]
-                   [--limit TIME] [--log-dir DIR] [--db PATH] [-q] [-v]
-                   [--] COMMAND [ARGUMENT ...]
+                   [--limit TIME] [--allow-background] [--log-dir DIR]
+                   [--db PATH] [-q] [-v] [--] COMMAND [ARGUMENT ...]
        leases work --tasks MODULE:NAME [--queue Q]... [-j N] [--forever]
                    [--grace TIME] [--ttl TIME] [--db PATH] [-v]"""
 DESCRIPTION: Final = """\
@@ -49,7 +49,7 @@ retried with exponential backoff: 1s, 4s, 16s and so on, up to 1h.
 Execution is at-least-once; completion is recorded once. An attempt that is cut
 short by Ctrl-C, SIGTERM to the worker or a database outage is not counted, so
 a job can run again even with --attempts 1. If COMMAND exits with status 0 after
-a forwarded signal, or leaves processes running, its job is given up.
+a shutdown signal, or leaves processes running, its job is given up.
 
 With --tasks, the worker runs Python tasks instead, as `Tasks.work` does.
 Neither kind of worker takes the other's jobs.
@@ -135,6 +135,9 @@ def _run_commands(options: WorkOptions) -> Worker:
     worker = Worker(settings, _StderrReporter(options))
     with Signals(settings.grace_seconds) as signals, watchdog:
         signals.defer()  # for the whole run, so that no signal interrupts a transaction
+        # Start the helpers now, or each job would fail if they cannot be started.
+        watchdog.start()
+        signals.start_witness()
         executor = CommandExecutor(worker, options, signals, log_dir)
         if not worker.wait_for_database():
             options.note(f"no jobs have been added to {settings.backend.address!r}")
@@ -205,6 +208,8 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
             "--tasks cannot be combined with COMMAND, --output or --log-dir; "
             "attempts and limit are options of each task"
         )
+    if options.tasks is not None and options.allow_background:
+        parser.error("--allow-background requires a COMMAND")
     if options.log_dir == "":
         parser.error("--log-dir must not be empty")
     return options

@@ -15,7 +15,7 @@ from leasekit.cli.process.process_table import (
     ProcessId,
     ProcessInfo,
     ProcessTable,
-    list_processes,
+    list_session,
     read_environment,
     read_processes,
 )
@@ -27,8 +27,8 @@ def _scan_session() -> dict[ProcessId, tuple[ProcessInfo, str]]:
     """Return the other live processes of this session, each with its marks."""
     return {
         process: (info, read_environment(process.pid).get(MARKS_VARIABLE, ""))
-        for process, info in list_processes().items()
-        if info.session == os.getsid(0) and info.state != ZOMBIE and process.pid != os.getpid()
+        for process, info in list_session().items()
+        if info.state != ZOMBIE and process.pid != os.getpid()
     }
 
 
@@ -52,9 +52,9 @@ class Descendants:
         self._mark = mark
         self._known = {*read_processes(pid)}
 
-    def find(self) -> ProcessTable:
+    def find(self, *, shares_scan: bool = True) -> ProcessTable:
         """Return those that are running. Also call this before a signal, which kills parents."""
-        session = _scanners[-1]()
+        session = _scanners[-1]() if shares_scan else _scan_session()
         found: ProcessTable = {}
         while True:
             pids = {process.pid for process in found}

@@ -1,6 +1,7 @@
 """Look up other processes in /proc. A system without it appears to have none."""
 
 import os
+import stat
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -11,7 +12,6 @@ ZOMBIE: Final = "Z"
 STAT_STATE: Final = 0
 STAT_PARENT: Final = 1
 STAT_GROUP: Final = 2
-STAT_SESSION: Final = 3
 STAT_START_TIME: Final = 19
 STAT_SIGNAL_MASKS: Final = slice(29, 32)  # the blocked, the ignored and the caught signals
 
@@ -30,20 +30,54 @@ class ProcessInfo(NamedTuple):
     state: str
     parent: int
     group: int
-    session: int
     signal_masks: list[str]
 
 
 ProcessTable = dict[ProcessId, ProcessInfo]
+ProcessNames = dict[int, str]  # by PID
 
 
-def list_processes() -> ProcessTable:
-    """Return all processes."""
+def _list_pids() -> list[int]:
     try:
         names = os.listdir("/proc")
     except OSError:  # it is missing or forbidden, which must not keep COMMAND from being stopped
-        return {}
-    return read_processes(*map(int, filter(str.isdigit, names)))
+        return []
+    return [*map(int, filter(str.isdigit, names))]
+
+
+def list_session() -> ProcessTable:
+    """Return the processes of this session, which contains the groups of all commands."""
+    session, pids = os.getsid(0), []
+    for pid in _list_pids():
+        with suppress(OSError):
+            if os.getsid(pid) == session:  # much faster than reading from /proc
+                pids.append(pid)
+    return read_processes(*pids)
+
+
+def name_members(processes: ProcessTable, group: int) -> ProcessNames:
+    """Return those of the processes that are running in a group."""
+    return {
+        process.pid: info.name
+        for process, info in processes.items()
+        if info.group == group and info.state != ZOMBIE
+    }
+
+
+def list_writers(path: os.PathLike[str]) -> ProcessNames:
+    """Return the processes that have a file open for writing, as far as this user may look."""
+    real_path = os.path.realpath(path)
+    pids = [pid for pid in _list_pids() if _is_writing(pid, real_path)]
+    return {process.pid: info.name for process, info in read_processes(*pids).items()}
+
+
+def _is_writing(pid: int, real_path: str) -> bool:
+    with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as links:
+        for link in links:
+            with suppress(OSError):  # it has been closed
+                if os.readlink(link) == real_path and os.lstat(link).st_mode & stat.S_IWUSR:
+                    return True
+    return False
 
 
 def read_processes(*pids: int) -> ProcessTable:
@@ -58,7 +92,6 @@ def read_processes(*pids: int) -> ProcessTable:
                 state=fields[STAT_STATE],
                 parent=int(fields[STAT_PARENT]),
                 group=int(fields[STAT_GROUP]),
-                session=int(fields[STAT_SESSION]),
                 signal_masks=fields[STAT_SIGNAL_MASKS],
             )
     return processes
@@ -87,7 +120,7 @@ def group_is_running(group: int) -> bool:
     except PermissionError:
         return True
     # A container's init process may never reap orphans, so zombies do not count.
-    states = {process.state for process in list_processes().values() if process.group == group}
+    states = {process.state for process in list_session().values() if process.group == group}
     is_running = states != {ZOMBIE}  # also true without /proc, where the states are unknown
     with suppress(ChildProcessError):  # as PID 1, this process must reap the orphans itself
         while os.waitpid(-group, os.WNOHANG)[0]:

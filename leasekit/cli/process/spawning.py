@@ -64,9 +64,11 @@ def spawn_command(
             raise CommandError(ExitStatus.NOT_FOUND, f"{program!r} was not found{hint}") from None
         problem = "the interpreter in its first line was not found"
     except OSError as error:
-        if error.errno == errno.ENOEXEC:  # a script without a #! line
-            return spawn("/bin/sh", ["sh", path or program, *command[1:]], environment)
         problem = os.strerror(error.errno or 0)
+        if error.errno == errno.ENOEXEC:  # a script without a #! line
+            with suppress(FileNotFoundError):
+                return spawn("/bin/sh", ["sh", path or program, *command[1:]], environment)
+            problem = "it has no #! line, and there is no /bin/sh"
         if error.errno == errno.E2BIG:
             error_type = InvalidArguments
     raise error_type(ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}")

@@ -140,8 +140,9 @@ def can_exchange(directory: str) -> bool:
     """Try an exchange in an empty directory."""
     first, second = Path(directory, "first"), Path(directory, "second")
     try:
-        first.touch()
-        second.touch()
+        # `Path.touch` leaks its descriptor if a signal handler raises an exception.
+        with opened(first, os.O_CREAT), opened(second, os.O_CREAT):
+            pass
         return exchange(str(first), str(second))
     finally:
         first.unlink(missing_ok=True)
