@@ -112,7 +112,8 @@ class CleanupTest(ScriptTestCase):
     def test_adopted_orphans_are_reaped(self) -> None:
         wait_at_exit = "import atexit; atexit.register(lambda: os.waitpid(-1, os.WNOHANG))"
         program = patched_leases(f"{BECOME_SUBREAPER}; {wait_at_exit}")
-        status, _, stderr = self.leases("run", "a", "--", "sh", "-c", "sleep 60 &", program=program)
+        command = "sh", "-c", "tail -f /dev/null &"
+        status, _, stderr = self.leases("run", "a", "--", *command, program=program)
         self.assertEqual(status, 125)
         self.assertIn(os.strerror(errno.ECHILD), stderr)
 

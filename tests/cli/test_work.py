@@ -144,9 +144,9 @@ class WorkTest(QueueCommandTestCase):
     def test_job_that_leaves_a_process_running_is_given_up_at_once(self) -> None:
         self.run_in_process("add", "a")
         program = patched_leases("child.BACKGROUND_WAIT_SECONDS = 0")
-        status, _, stderr = self.leases("work", "sh", "-c", "sleep 60 &", program=program)
+        status, _, stderr = self.leases("work", "sh", "-c", "tail -f /dev/null &", program=program)
         self.assertEqual((status, self.jobs()), (123, [("a", "given up", 1)]))
-        self.assertRegex(stderr, "`wait`.*`kill`.*`setsid`.*the job has run")
+        self.assertRegex(stderr, "`wait`.*`kill`.*--allow-background.*the job has run")
 
     def test_each_job_publishes_its_own_file(self) -> None:
         self.run_in_process("add", "a", "b/c")

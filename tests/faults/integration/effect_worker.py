@@ -81,7 +81,7 @@ class EffectWorker(WorkerProcess):
         return super().descendants() if self.kind is Kind.SHELL else {}  # only it runs commands
 
     def kill_with_watchdog(self) -> None:
-        """Kill the worker, and the shell that would then stop its commands."""
+        """Kill the worker, and the helper that would then stop its commands."""
         (watchdog,) = (pid for pid, text in self.descendants().items() if "WATCHDOG" in text)
         os.kill(watchdog, signal.SIGKILL)
         self.kill()

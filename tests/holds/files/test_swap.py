@@ -3,8 +3,10 @@
 import errno
 import os
 import signal
+import sys
 import threading
 import unittest
+from contextlib import suppress
 from unittest import mock
 
 from leasekit.holds.files import swap
@@ -25,6 +27,19 @@ class SystemCallTest(HoldTestCase):
         for path, last in (self.file, b"a"), (self.new, b"b"):
             path.write_bytes(bytes(swap.CHUNK_BYTES) + last)
         self.assertNotEqual(file_digest(self.file), file_digest(self.new))
+
+    @unittest.skipUnless(os.path.isdir("/proc/self/fd"), "it counts descriptors in /proc")
+    def test_interrupted_probe_leaks_no_descriptor(self) -> None:
+        def interrupt_after_open(_frame, event, function):  # also in the standard library
+            if event == "c_return" and function is os.open:
+                raise TimeoutError
+
+        before = len(os.listdir("/proc/self/fd"))
+        self.addCleanup(sys.setprofile, sys.getprofile())
+        sys.setprofile(interrupt_after_open)
+        with suppress(TimeoutError):
+            swap.can_exchange(str(self.folder))
+        self.assertLessEqual(len(os.listdir("/proc/self/fd")), before)
 
     def test_non_regular_file_has_no_digest(self) -> None:
         link = self.folder / "link"
