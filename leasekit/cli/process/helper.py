@@ -65,7 +65,7 @@ class Helper:
 
     def kill(self) -> None:
         """End it at once. After a short command, its interpreter is still starting."""
-        with suppress(PermissionError):  # in a sandbox
+        with suppress(ProcessLookupError, PermissionError):  # it has ended, or a sandbox forbids it
             os.kill(self._pid, signal.SIGKILL)
         self.finish()
 
