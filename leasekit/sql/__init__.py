@@ -164,7 +164,8 @@ def record_once(connection: object, held: Held, step: str, *, skip_repeats: bool
     and after `retry`, and changes after `forget`.
 
     The first call of a hold creates the queue's tables in the lease database if
-    necessary. An exception ends the transaction as in `fence`, whose exceptions can also occur.
+    necessary. The exceptions of `fence` can also occur. Each ends the transaction as it does there,
+    except the one for a step that was already used.
 
     Args:
         connection: The connection or session that was given to `fence`.

@@ -36,6 +36,10 @@ class Application:
     def execute(self, statement):
         self.connection.execute(statement)
 
+    def end(self, method):
+        """Call `commit`, `rollback` or `close`."""
+        getattr(self.connection, method)()
+
     def insert(self, value):
         self.execute(f"INSERT INTO item VALUES ('{value}')")
 

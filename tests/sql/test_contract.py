@@ -197,6 +197,16 @@ class ContractTest(AddContract, SqlTestCase):
                 self.app.call("record_once", held, "step")
         self.assertEqual(self.items(), [])
 
+    def test_repeated_step_can_be_skipped(self):
+        with self.hold(once=True) as held:
+            results = []
+            for page in "abb", "bc":
+                with self.app.begin():
+                    self.app.call("fence", held)
+                    for step in page:
+                        results.append(self.app.call("record_once", held, step, skip_repeats=True))
+        self.assertEqual(results, [True, True, False, False, True])
+
     def test_seal_does_not_replace_fence(self):
         with self.hold(once=True) as held:
             self.app.call("seal", held)
@@ -255,13 +265,6 @@ class ManualTransactionTest(ContractTest):
     def connect(self):
         return ManualApplication(self.connect_sqlite(self.app_file, isolation_level=None))
 
-    def test_seal_does_not_replace_fence(self):
-        """SQLite has no transaction IDs, so only a missing transaction can be noticed."""
-        with self.hold(once=True) as held:
-            self.app.call("seal", held)
-            self.assertRaises(ValueError, self.app.call, "record_once", held, "step")
-        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
-
 
 class AutocommitOnTest(ManualTransactionTest):
     def connect(self):
@@ -305,17 +308,8 @@ class SQLiteTest(SqlTestCase):
         app.execute("PRAGMA encoding = 'UTF-16'")
         app.call("create_tables")
         with self.hold(db=self.db) as held, app.begin():
-            self.assertRaisesRegex(ValueError, "is the lease database", app.call, "fence", held)
-
-    def test_lease_database_is_refused_with_and_without_the_tables(self):
-        with self.hold() as held:
-            app = Application(self.connect_sqlite(self.folder / "." / self.db.name))
-            for _ in range(2):
-                for function in "fence", "seal":
-                    with self.assertRaisesRegex(ValueError, "guard"):
-                        app.call(function, held)
-                    self.assertFalse(app.connection.in_transaction)
-                app.call("create_tables")
+            app.call("fence", held)
+            self.assertRaisesRegex(RuntimeError, "own fenced transaction", add, "job", db=self.db)
 
     def test_fenced_transaction_blocks_the_successor(self):
         impatient = self.connect(timeout=0)

@@ -12,21 +12,21 @@ from tests.support.slow import slow
 PROGRAM = """
 import os, sqlite3, sys
 from contextlib import closing
-from leasekit import hold, sql
+from leasekit import add, hold, sql
 from leasekit.sql.adapters import for_sqlite3
 
 for_sqlite3._decode = bytes.decode  # strictly, as with Django, SQLAlchemy and aiosqlite
 os.chdir(bytes.fromhex(sys.argv[1]))
-for file, has_tables in ("app.db", True), ("jobs.db", False), ("jobs.db", True):
+for file in "app.db", "jobs.db":
     with hold("job", db="jobs.db") as held, closing(sqlite3.connect(file)) as connection:
-        if has_tables:
-            sql.create_tables(connection)
+        sql.create_tables(connection)
         try:
             with connection:
                 sql.fence(connection, held)
-            print("fenced")
-        except ValueError as error:
-            print("refused" if "is the lease database" in str(error) else ascii(error))
+                add("other", db="jobs.db")
+            print("added")
+        except RuntimeError as error:
+            print("refused" if "own fenced transaction" in str(error) else ascii(error))
 """
 
 
@@ -40,4 +40,4 @@ class FileNameTest(CommandTest):
             folder = os.path.join(bytes(self.folder), "数据".encode(encoding))
             os.mkdir(folder)
             result = self.leases(folder.hex(), program=(sys.executable, "-c", PROGRAM))
-            self.assertEqual(result, (0, "fenced\nrefused\nrefused\n", ""), encoding)
+            self.assertEqual(result, (0, "added\nrefused\n", ""), encoding)

@@ -76,6 +76,32 @@ class StepTest(SqlTestCase):
         self.work(lambda held: [self.app.write_once(held, "row") for _ in "ab"])
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1)])
 
+    def import_rows(self, held, steps):
+        """Write a row for each step, and roll back that of "bad"."""
+        for step in steps:
+            with suppress(ZeroDivisionError), self.app.begin():
+                sql.fence(self.app.connection, held)
+                if sql.record_once(self.app.connection, held, step):
+                    self.app.insert(step)
+                    if step == "bad":
+                        raise ZeroDivisionError
+
+    def test_step_that_is_used_twice_around_a_rollback_gives_its_job_up(self):
+        add("twice", payload=["a", "bad", "a"])
+        add("restarts", payload=["a", "bad", "a", "bad", "b"])
+        self.work(lambda held: self.import_rows(held, held.payload))
+        self.assertEqual(self.jobs("state, attempts"), [("given up", 1), ("done", 1)])
+        self.assertIn("skip_repeats=True", self.jobs("reason")[0][0])
+
+    def test_caught_refusal_of_a_step_does_not_discard_the_others(self):
+        with self.hold(once=True) as held, self.app.begin():
+            self.app.call("fence", held)
+            for step in "aba":
+                with suppress(ValueError):
+                    if self.app.call("record_once", held, step):
+                        self.app.insert(step)
+        self.assertEqual(self.items(), ["a", "b"])
+
     def test_asynchronous_step_is_not_blamed_for_the_write_of_another_task(self):
         async def read(key):
             await asyncio.sleep(0.05)

@@ -13,7 +13,7 @@ from typing import Any, Final, Literal
 import psycopg
 from psycopg.pq import ExecStatus, TransactionStatus
 
-from leasekit.sql.endings import COMMENTS, Ending, find_caller
+from leasekit.sql.endings import COMMENTS, Ending
 from leasekit.sql.hooks.base import FIND_FENCED_WRITES, FIND_UNFENCED_WRITES, has_failed, wrap
 
 COMMAND: Final = re.compile(rf"(?is){COMMENTS}(?:(COMMIT|END)|ROLLBACK|ABORT)\b(?!.*\bTO\b)")
@@ -54,7 +54,7 @@ class PsycopgHooks:
             self._ending.stop()
 
     def _note_later_command(self, command: Command) -> None:
-        if self._ending.caller != find_caller():  # a pool has lent the connection again
+        if not self._ending.is_own_call():  # a pool has lent the connection again
             self._ending.stop()
         elif command:
             self._check_later_transaction()
@@ -83,8 +83,7 @@ class PsycopgHooks:
     def _check_later_transaction(self) -> None:
         """Ask the server, because no hook sees the statements of a cursor that already exists."""
         ending = self._ending
-        is_suspect = ending.suspect_step and ending.caller == find_caller()
-        if is_suspect and self._has_row(FIND_UNFENCED_WRITES):
+        if ending.suspect_step and ending.is_own_call() and self._has_row(FIND_UNFENCED_WRITES):
             ending.note_split()
 
     def _has_row(self, query: str) -> bool | None:

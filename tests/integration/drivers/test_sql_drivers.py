@@ -262,11 +262,6 @@ class DjangoOnSQLiteTest(test_contract.ContractTest):
         unittest.TestSuite([Case("test")]).run(outcome)
         self.assertEqual((outcome.testsRun, outcome.errors, self.items()), (1, [], []))
 
-    # Django begins a transaction on SQLite with SQL.
-    test_seal_does_not_replace_fence = (
-        test_contract.ManualTransactionTest.test_seal_does_not_replace_fence
-    )
-
 
 class DjangoOnPostgresTest(PostgresApplicationMixin, DjangoOnSQLiteTest):
     connect = DjangoOnSQLiteTest.connect

@@ -87,6 +87,9 @@ class AsyncApplication(Application):
             raise
         self.run(block.__aexit__(None, None, None))
 
+    def end(self, method):
+        self.run(getattr(self.connection, method)())
+
     def execute(self, statement):
         self.run(self.connection.execute(statement if self.is_psycopg else text(statement)))
 
