@@ -6,6 +6,7 @@ import sys
 from collections import Counter
 from contextlib import closing
 from datetime import UTC, datetime
+from itertools import product
 from pathlib import Path
 from typing import Final
 from unittest import mock
@@ -23,6 +24,7 @@ from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
 OLD_DUMPS: Final = "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.27.0"
+REPORTS: Final = "status", "result done"
 CONVERTED_COLUMNS: Final = {("leases_queue", "owner"), ("leases_effect", "call_id")}
 ADD_ON_REQUEST: Final = """
 import sys
@@ -214,6 +216,29 @@ class RunningJobTest(SchemaTestCase):
             self.assertRaisesRegex(LeasesError, expected, self.migrate)
             self.assertEqual(self.dump(), before)
 
+    def test_running_step_of_a_hold_prevents_the_migration(self) -> None:
+        for number, self.release in enumerate(["0.27.0", "0.28.0"]):
+            if number:
+                self.doCleanups()
+                self.setUp()
+            self.load_stopped_dump()
+            self.execute("DELETE FROM leases_queue WHERE name = 'unknown'")  # which leaves a hold
+            # A hold that has claimed its expired lease again keeps its fence.
+            self.execute("UPDATE lease SET epoch = epoch + 1 WHERE resource = 'unknown'")
+            self.extend_lease("unknown")
+            before = self.dump()
+            expected = "hold 'unknown' is running step 'mail' under a lease, which expires at 2100"
+            self.assert_fails_in_one_line("migrate", expected=expected)
+            self.assertEqual(self.dump(), before)
+            self.execute("UPDATE leases_effect SET state = 'done' WHERE name = 'unknown'")
+            self.assert_succeeds("migrate")
+
+    def test_step_that_an_earlier_holder_has_left_open_does_not_prevent_it(self) -> None:
+        self.load_stopped_dump()
+        self.execute("DELETE FROM leases_queue WHERE name = 'unknown'")
+        with leasekit.hold("unknown", db=self.address):
+            self.assert_succeeds("migrate")
+
     def test_lease_is_checked_under_the_lock(self) -> None:
         self.load_stopped_dump()
         with self.after_version_check(lambda: self.extend_lease("dead")):
@@ -243,51 +268,37 @@ class FirstUseTest(SchemaTestCase):
 
     release = "0.27.0"
 
-    def test_each_command_that_uses_the_queue_migrates_it(self) -> None:
-        for command in QUEUE_COMMANDS:
+    def test_each_command_that_changes_the_queue_migrates_it(self) -> None:
+        for command in {*QUEUE_COMMANDS} - {*REPORTS}:
             self.setUp()
             self.load_stopped_dump()
             self.assert_succeeds(*command.split())
             self.assertEqual(self.query("SELECT version FROM leases_schema"), [(VERSION,)], command)
 
-    def run_during_migration(self, *argv: str) -> tuple[int, str, str]:
+    def test_run_once_sees_a_cancelled_job_during_the_migration(self) -> None:
         self.load_stopped_dump()
         with self.after_version_check(self.migrate):
-            return self.run_in_process(*argv)
+            self.assertEqual(self.run_in_process("run", "--once", "cancelled", "true")[0], 75)
 
-    def test_status_succeeds_during_the_migration(self) -> None:
-        status, stdout, _ = self.run_during_migration("status")
-        self.assertEqual(status, 0)
-        self.assertIn("z waiting", stdout)
-
-    def test_result_succeeds_during_the_migration(self) -> None:
-        self.assertEqual(self.run_during_migration("result", "done"), (0, "null\n", ""))
-
-    def test_run_once_sees_a_cancelled_job_during_the_migration(self) -> None:
-        self.assertEqual(self.run_during_migration("run", "--once", "cancelled", "true")[0], 75)
-
-    def test_handle_does_not_read_a_result_from_the_old_version(self) -> None:
+    def test_worker_that_looks_for_its_queue_migrates_it(self) -> None:
         self.load_stopped_dump()
-        with leasekit.connect(self.address) as db:
-            self.assertEqual(leasekit.result("echo", db=db), {"text": "é"})
-        self.assertEqual(self.query("SELECT version FROM leases_schema"), [(VERSION,)])
+        self.execute("UPDATE leases_queue SET queue = 'a,b' WHERE name = 'done'")
+        self.assert_succeeds("work", "--queue", "a,b", "true")
 
-    def test_reader_who_cannot_write_is_told_the_command(self) -> None:
-        self.load_stopped_dump()
-        before = self.db.read_bytes()
-        with mock.patch("leasekit.backends.sqlite.backend._can_write", return_value=False):
-            for command in "status", "result done":
+    def test_reports_change_nothing_and_are_told_the_command(self) -> None:
+        commands = *REPORTS, "status done", "status --check", "status --json", "status --queue a,b"
+        for self.release in "0.7.0", "0.27.0", "0.28.0":
+            self.setUp()
+            self.load_stopped_dump()
+            before = self.db.read_bytes()
+            for command in commands:
                 self.assert_fails_in_one_line(*command.split(), expected="`leases migrate`")
-        self.assertEqual(self.db.read_bytes(), before)
-
-    def test_reader_who_has_the_write_lock_is_told_the_command(self) -> None:
-        self.load_stopped_dump()
-        with (
-            closing(sqlite3.connect(self.db)) as connection,
-            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0.1),
-        ):
-            connection.execute("BEGIN IMMEDIATE")
-            self.assert_fails_in_one_line("status", expected="`leases migrate`")
+            for command in "log", "check", "retention":
+                self.assert_succeeds(command)
+            with leasekit.connect(self.address) as handle:
+                for report, db in product([leasekit.status, leasekit.result], [self.db, handle]):
+                    self.assertRaisesRegex(LeasesError, "`leases migrate`", report, "done", db=db)
+            self.assertEqual(self.db.read_bytes(), before, self.release)
 
     @requires_leasekit_sql
     def test_add_in_a_transaction_is_told_the_command(self) -> None:

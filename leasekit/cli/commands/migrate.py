@@ -26,8 +26,8 @@ EPILOG: Final = """\
 exit status:
     0  the queue has this release's version
     2  invalid arguments
-  125  nothing was changed: a job has an unexpired lease, a later release has
-       migrated the queue, or a database error occurred"""
+  125  nothing was changed: a job or a running step has an unexpired lease, a
+       later release has migrated the queue, or a database error occurred"""
 
 
 def migrate(argv: Sequence[str]) -> int:

@@ -12,8 +12,7 @@ from leasekit.util.suspension import allow_suspension
 
 DESCRIPTION: Final = """\
 Print the result of a job as one line of JSON: what its command wrote to
-$LEASE_RESULT, or null if it wrote nothing. Does not modify the database,
-except that it migrates an earlier release's queue on SQLite."""
+$LEASE_RESULT, or null if it wrote nothing. Does not modify the database."""
 EPILOG: Final = f"""\
 exit status:
     0  the result was printed
