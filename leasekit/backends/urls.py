@@ -75,7 +75,9 @@ def locate(db: DatabaseArgument = None) -> Backend:
         raise ValueError(f"{source} {IN_MEMORY}")
     if source == DB_VARIABLE and not os.path.isabs(path):
         examples = "/data/jobs.db, ~/jobs.db or sqlite:////data/jobs.db"
-        raise ValueError(f"{DB_VARIABLE} must be an absolute path, such as {examples}")
+        has_syntax = path.startswith(('"', "'", "\ufeff"))
+        advice = "; remove the quotes or the byte order mark from its value" if has_syntax else ""
+        raise ValueError(f"{DB_VARIABLE} must be an absolute path, such as {examples}{advice}")
     check_new_file_name(path)
     return SQLiteBackend(os.path.abspath(path))
 

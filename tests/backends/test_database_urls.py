@@ -105,6 +105,11 @@ class ConnectionStringTest(LocationTestCase):
         for value in SECRET, f"sqlite:///{SECRET}", f"me/{SECRET}@db":
             self.assert_refused(self.from_environment, value, "LEASES_DB must be an absolute path")
 
+    def test_quotes_and_a_byte_order_mark_around_an_absolute_path_are_named(self):
+        for value in '"/data/jobs.db"', "'/data/jobs.db'", "\ufeff/data/jobs.db":
+            self.assert_refused(self.from_environment, value, "remove the quotes or the byte order")
+        self.assertRaisesRegex(ValueError, "remove the quotes", locate, '"/data/jobs.db"')
+
     def test_real_paths_can_contain_equals_signs(self):
         os.mkdir("host=web")
         for path in "a=b", "a=1 b=2", "user=me.db", "host=web/jobs", "./dbname=jobs", "me@web":

@@ -32,6 +32,7 @@ from leasekit.records.steps import intents
 from leases import FencedSink
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
+from tests.support.sqlite_errors import coded_error
 
 UNAVAILABLE = ServerBusy("the database system is starting up")
 LOCKED = sqlite3.OperationalError("database is locked")
@@ -94,7 +95,11 @@ class RetryTest(HoldTestCase):
         for error, seconds, brief_seconds in (
             (UNAVAILABLE, 2, 2),
             (sqlite3.OperationalError("database is locked"), 2, 0),
-            (sqlite3.OperationalError("database or disk is full"), 2, 0),
+            (coded_error(sqlite3.SQLITE_FULL, "database or disk is full"), 2, 0),
+            (coded_error(sqlite3.SQLITE_LOCKED, "database table is locked"), 2, 0),
+            (coded_error(sqlite3.SQLITE_IOERR_FSYNC, "in other words"), 2, 0),
+            (coded_error(sqlite3.SQLITE_ERROR, "no such table: disk I/O error"), 0, 0),
+            (sqlite3.OperationalError("replaced (database: /database is locked/a.db)"), 0, 0),
             (sqlite3.OperationalError("disk I/O error"), 2, 0),
             (OutcomeUnknown("the reply was lost"), 2, 0),
             (sqlite3.OperationalError("no such table"), 0, 0),

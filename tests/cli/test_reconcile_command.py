@@ -1,9 +1,11 @@
 """`leases reconcile` raises the epochs after a restore, and reports inconsistencies."""
 
+import sqlite3
 import time
+from unittest import mock
 
 from leasekit import add, forget, hold, work
-from leases import LARGEST, FencedSink, LeaseTable
+from leases import LARGEST, READ_FLOOR, FencedSink, LeaseTable
 from tests.support.commands import CommandTest
 
 
@@ -36,6 +38,32 @@ class ReconcileTest(CommandTest):
         self.assertEqual([epoch > earliest for epoch in epochs], [True] * 3)
         self.assertEqual(self.run_in_process("check")[1], "ok: no damage found\n")
         self.assertEqual(self.run_in_process("salvage", "-q", "new.db"), (0, "", ""))
+
+    def test_low_level_claim_starts_above_the_floor(self) -> None:
+        def claim(name: str) -> int:
+            return table.claim(name, "A", now=0, ttl=1).epoch
+
+        with LeaseTable(self.db) as table:
+            self.assertEqual(claim("before the file has a sink"), 1)
+            earliest = time.time_ns() // 1_000_000
+            self.assertEqual(self.run_in_process("reconcile")[0], 0)
+            table.advance("low", 5)
+            self.assertGreater(claim("new"), earliest)
+            with table.together():
+                self.assertGreater(claim("low"), earliest)
+            self.assertEqual(table.claim("high", "A", now=0, ttl=1, above=2**62).epoch, 2**62 + 1)
+
+    def test_low_level_claim_fails_if_it_cannot_read_the_floor(self) -> None:
+        with LeaseTable(self.db) as table:
+            query = table._db.query
+
+            def fail_for_floor(statement: str, *values: object):
+                if statement == READ_FLOOR:
+                    raise sqlite3.OperationalError("disk I/O error")
+                return query(statement, *values)
+
+            with mock.patch.object(table._db, "query", fail_for_floor):
+                self.assertRaises(sqlite3.OperationalError, table.claim, "a", "A", now=0, ttl=1)
 
     def test_each_inconsistency_is_reported(self) -> None:
         with LeaseTable(self.db) as leases, FencedSink(self.db) as sink:

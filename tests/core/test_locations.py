@@ -74,6 +74,7 @@ class SecondWalTest(MultiprocessTestCase):
 class NameTest(DatabaseTest):
     def test_rest_of_a_line_in_an_env_file_creates_no_file(self):
         names = ["jobs.db\r", " jobs.db", "jobs.db # for cron", "jobs\tdb"]
+        names += ['"jobs.db"', "'jobs.db'", "\ufeffjobs.db", "jobs.db ;queue", "jobs.db; queue"]
         if os.name == "posix":  # Windows ignores a trailing space, so this would be jobs.db
             names.append("jobs.db ")
         for name in names:
@@ -86,3 +87,6 @@ class NameTest(DatabaseTest):
         LeaseTable(directory / "my jobs#1.db").close()
         (directory / "my jobs#1.db").rename(directory / "jobs #1.db")
         LeaseTable(directory / "jobs #1.db").close()
+        (directory / "jobs #1.db").rename(directory / "'jobs.db'")
+        for name in "'jobs.db'", "Ada's and Bob's.db", "jobs;1.db":
+            LeaseTable(directory / name).close()

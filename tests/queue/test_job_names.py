@@ -117,6 +117,22 @@ class NameListTest(QueueCommandTestCase):
         names = ["a,", "b,c", '"d" and "e"', "#f", "g\u2028h", "i;"]
         self.assertEqual(read_lines(io.BytesIO("\n".join(names).encode())), names)
 
+    def test_quoted_cell_with_a_line_break_is_refused(self):
+        for rows in (
+            '"Smith, J.\nHead office"',
+            '"Smith\n\n""J.""\nHead office",,',
+            '"\nSmith\n"',
+            '7;"a";"Smith\nHead office";x',
+            '"Heroes\n"Smith\nHead office"',
+        ):
+            stream = io.BytesIO(f"Acme\r\n{rows}\r\nZeta\r\n".encode())
+            expected = "line [23]: a quoted cell continues until line [345]; .*-0"
+            self.assertRaisesRegex(ValueError, expected, read_lines, stream)
+
+    def test_unpaired_quotes_that_form_no_cell_are_kept(self):
+        names = ['12" disc', '7"', '"Heroes', 'a 5" disk', '3"', '"a","', 'b"c', '"End']
+        self.assertEqual(read_lines(io.BytesIO("\n".join(names).encode())), names)
+
     def test_errors_name_the_line_and_the_remedy(self):
         for data, expected in (
             (b"a\n\ncaf\xe9\n", "line 3: .*UTF-8"),

@@ -91,8 +91,8 @@ class PostgresTable[RowT: (LeaseRow, SinkRow)]:
         self._execute(self._create_sql)
         return self._column_names()
 
-    def _column_names(self) -> tuple[str, ...]:
-        rows = self._execute(LIST_COLUMNS, (self._manager.schema, self._table_name))
+    def _column_names(self, table: str | None = None) -> tuple[str, ...]:
+        rows = self._execute(LIST_COLUMNS, (self._manager.schema, table or self._table_name))
         return tuple(name for (name,) in rows)
 
     def get(self, resource: str) -> RowT | None:

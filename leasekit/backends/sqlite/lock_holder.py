@@ -4,13 +4,14 @@ This module never opens the database files, because closing one would drop this 
 """
 
 import os
+import sqlite3
 from collections.abc import Iterator
 from typing import Final
 lazy import glob
 lazy import shutil
 
 from leasekit.backends.retry import is_transient
-from leases import suppress_errors
+from leases import result_code, suppress_errors
 
 # Byte offsets of SQLite's write locks, by file suffix: in the WAL index or, without a WAL, in the
 # database file (the PENDING and RESERVED bytes).
@@ -28,7 +29,7 @@ def explain_error(error: Exception) -> str:
         return message
     path = path.removesuffix(")")
     cause = describe_lock_holder(path)
-    if "I/O" in message:
+    if result_code(error) == sqlite3.SQLITE_IOERR:
         with suppress_errors(OSError):  # the same fault can affect this call
             if shutil.disk_usage(os.path.dirname(path)).free == 0:
                 cause = "the disk is full"

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from leasekit.records.events.exceptions import walk_exceptions
-from leases import scoped
+from leases import result_code, scoped
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 BLOCKAGE_MARK: Final = "_leases_blockage"
@@ -31,7 +31,7 @@ def find_blockage(error: BaseException | None) -> Blockage | None:
 
 def is_locked_file(error: BaseException | None) -> bool:
     """Return whether SQLite has failed to get a lock that another connection has."""
-    return isinstance(error, sqlite3.OperationalError) and "database is locked" in str(error)
+    return result_code(error) == sqlite3.SQLITE_BUSY
 
 
 class Waits(list[float]):

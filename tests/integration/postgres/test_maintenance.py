@@ -3,10 +3,12 @@
 python3 -m unittest tests.integration.postgres.test_maintenance
 """
 
+import time
 from unittest import mock
 
 import psycopg
 
+from leasekit.postgres import LeaseTable
 from tests.cli.support import NO_DAMAGE
 from tests.integration.support.backend import PostgresMixin
 from tests.support.commands import CommandTest
@@ -25,6 +27,22 @@ class MaintenanceTest(PostgresMixin, CommandTest):
         self.assertEqual((status, stderr), (0, ""))
         self.assertIn("Make a new backup", stdout)
         self.assertGreater(self.run_and_get_epoch(), max(lost))
+
+    def test_low_level_claim_starts_above_the_floor(self) -> None:
+        def claim(name: str) -> int:
+            return table.claim(name, "A", now=0, ttl=1).epoch
+
+        with LeaseTable(self.schema) as table:
+            self.assertEqual(claim("before the schema has a sink"), 1)
+            self.execute("CREATE TABLE sink (of_the_application text)")
+            self.assertEqual(claim("beside another table"), 1)
+            self.execute("DROP TABLE sink")
+            earliest = time.time_ns() // 1_000_000
+            self.assertEqual(self.run_in_process("reconcile")[0], 0)
+            table.advance("low", 5)
+            for name in "new", "low":
+                self.assertGreater(claim(name), earliest)
+                self.assertGreater(table.get(name).epoch, earliest)
 
     def execute(self, sql: str) -> None:
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:

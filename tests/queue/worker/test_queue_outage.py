@@ -29,9 +29,10 @@ from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, write_output
 from tests.support.queues import QueueTestCase, succeed
 from tests.support.slow import slow
+from tests.support.sqlite_errors import coded_error
 
 LOCKED = sqlite3.OperationalError("database is locked (database: jobs.db)")
-FULL = sqlite3.OperationalError("database or disk is full (database: jobs.db)")
+FULL = coded_error(sqlite3.SQLITE_FULL, "database or disk is full (database: jobs.db)")
 
 
 def new_worker(sleep, warn):
