@@ -4,14 +4,17 @@ import sqlite3
 
 import leases
 from leases import LeaseTable
-from tests.core.support import DatabaseTest
+from tests.support.core import DatabaseTest
 
 
 class ResultCodeTest(DatabaseTest):
     def test_path_does_not_make_an_error_temporary(self):
-        with LeaseTable(self.folder / "database is locked, is full, disk I.db") as table:
-            with self.assertRaises(sqlite3.Error) as caught, table.together() as connection:
-                connection.execute("SELECT * FROM missing")
+        with (
+            LeaseTable(self.folder / "database is locked, or is full.db") as table,
+            self.assertRaises(sqlite3.Error) as caught,
+            table.together() as connection,
+        ):
+            connection.execute("SELECT * FROM missing")
         self.assertEqual(leases.result_code(caught.exception), sqlite3.SQLITE_ERROR)
         self.assertTrue(leases._is_permanent(caught.exception))
 

@@ -2,12 +2,14 @@
 
 import os
 import stat
+import time
 import unittest
 from pathlib import Path
 from unittest import mock
 
 import leases
 from leasekit import add, add_many, connect, forget, work
+from leasekit.tasks import Tasks
 from tests.support.commands import CommandTest
 from tests.support.slow import slow
 
@@ -35,17 +37,26 @@ class PrivateFilesTest(CommandTest):
             leases._create_private_file(str(self.db))
         self.assertEqual(stat.S_IMODE(self.db.stat().st_mode), 0o640)
 
-    def test_forgotten_payload_is_in_neither_the_file_nor_its_wal(self):
-        def count():
-            return sum(
-                file.read_bytes().count(b"diagnosis") for file in (self.db, Path(f"{self.db}-wal"))
-            )
+    def count_copies(self):
+        files = self.db, Path(f"{self.db}-wal")
+        return sum(file.read_bytes().count(b"diagnosis") for file in files)
 
+    def test_payload_that_keep_removes_is_in_neither_the_file_nor_its_wal(self):
+        with connect(self.db) as db:  # which keeps the WAL
+            tasks = Tasks(db, keep=0)
+            tasks.task(name="echo")(lambda text: text).add("diagnosis " * 1000)
+            self.assertGreater(self.count_copies(), 0)
+            tasks.work()
+            time.sleep(0.002)  # so that the job is older than `keep`
+            tasks.work()
+            self.assertEqual(self.count_copies(), 0)
+
+    def test_forgotten_payload_is_in_neither_the_file_nor_its_wal(self):
         jobs = {f"job/{number}": "diagnosis " * (1 + number**2 % 700) for number in range(60)}
         with connect(self.db) as db:  # which keeps the WAL
             add_many(jobs, db=db)
             add("other", queue="other", db=db)
             work(lambda held: held.payload, db=db)
-            self.assertGreater(count(), 0)
+            self.assertGreater(self.count_copies(), 0)
             forget(*jobs, db=db)
-            self.assertEqual(count(), 0)
+            self.assertEqual(self.count_copies(), 0)

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from leasekit import JobConflict, add, result
+from leasekit import JobConflict, add, cancel, forget, result
 
 HOSTILE = "ключ '); DROP TABLE item; -- %s %(queue)s {now} :queue ? \\"
 
@@ -41,6 +41,18 @@ class AddContract:
         self.assertEqual([result(name, db=self.app_address) for name in order], [[HOSTILE], None])
         delays = self.committed("SELECT due - ready_at FROM leases_queue WHERE name = 'delayed'")
         self.assertEqual(delays, [(40 * 86400_000,)])
+
+    def test_forget_erases_the_payloads_of_a_connection_without_secure_delete(self):
+        if self.app_address != self.app_file:
+            self.skipTest("it requires SQLite")
+        add(db=self.app_address)
+        with self.app.begin():
+            self.app.execute("PRAGMA secure_delete = OFF")  # the default, except on Debian
+            self.app.call("add", *"abcde", payload="diagnosis " * 100)  # which splits a page
+        for name in "abcde":
+            cancel(name, db=self.app_address)
+        forget(*"abcde", db=self.app_address)
+        self.assertEqual(self.app_file.read_bytes().count(b"diagnosis"), 0)
 
     def test_conflict_adds_nothing_and_leaves_the_transaction_usable(self):
         add("old", payload={"x": 1, "y": 2}, db=self.app_address)

@@ -6,7 +6,7 @@ from typing import Final
 lazy import traceback
 
 import leasekit.errors
-from leasekit.util.redaction import redact_message
+from leasekit.util.redaction import redact_credentials
 from leasekit.util.text import storable_text
 from leases import raise_if_interrupt
 
@@ -49,9 +49,12 @@ def walk_exceptions(
 
 
 def quotes_secret(error: BaseException) -> bool:
-    """Return whether the message of an exception, or of a cause, has a secret."""
+    """Return whether the message of an exception, or of a cause, has a secret.
+
+    A row's values do not count, or an error tracker would get no exception for any SQL error.
+    """
     return any(
-        redact_message(each) != each for each in map(_format_message, walk_exceptions(error))
+        redact_credentials(each) != each for each in map(_format_message, walk_exceptions(error))
     )
 
 

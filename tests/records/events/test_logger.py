@@ -28,6 +28,13 @@ class LoggerTest(HistoryTestCase):
         self.assertEqual(["Traceback" in line for line in logs.output], [True, True, False])
         self.assertEqual([bool(each.exc_info) for each in logs.records], [False, True, False])
 
+    def test_sql_error_keeps_its_exc_info_but_prints_no_values(self):
+        error = ValueError("DETAIL:  Failing row contains (1, hunter2).")
+        with self.assertLogs("leasekit") as logs:
+            get_logger().warning("%s", error, exc_info=error)
+        self.assertNotIn("hunter2", logs.output[0])
+        self.assertIs(logs.records[0].exc_info[1], error)
+
     @slow
     def test_each_event_is_logged_once_with_its_fields(self):
         def interrupt(held):
