@@ -99,7 +99,7 @@ class RetryTest(HoldTestCase):
             (coded_error(sqlite3.SQLITE_LOCKED, "database table is locked"), 2, 0),
             (coded_error(sqlite3.SQLITE_IOERR_FSYNC, "in other words"), 2, 0),
             (coded_error(sqlite3.SQLITE_ERROR, "no such table: disk I/O error"), 0, 0),
-            (sqlite3.OperationalError("replaced (database: /database is locked/a.db)"), 0, 0),
+            (sqlite3.OperationalError("replaced (database: /disk I/O error/a.db)"), 0, 0),
             (sqlite3.OperationalError("disk I/O error"), 2, 0),
             (OutcomeUnknown("the reply was lost"), 2, 0),
             (sqlite3.OperationalError("no such table"), 0, 0),

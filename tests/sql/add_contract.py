@@ -49,6 +49,7 @@ class AddContract:
         with self.app.begin():
             self.app.execute("PRAGMA secure_delete = OFF")  # the default, except on Debian
             self.app.call("add", *"abcde", payload="diagnosis " * 100)  # which splits a page
+            self.app.call("add", *"vwxyz", payload="remaining " * 100)
         for name in "abcde":
             cancel(name, db=self.app_address)
         forget(*"abcde", db=self.app_address)
