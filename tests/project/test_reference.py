@@ -19,6 +19,8 @@ from tests.support.slow import slow
 
 # The messages in the troubleshooting page that a database or its driver writes.
 FOREIGN_MESSAGES = {
+    "attempt to write a readonly database",
+    "not authorized",
     "file is not a database",
     "database disk image is malformed",
     "can only be used in that same thread",

@@ -54,7 +54,8 @@ POSIX_ONLY = {
         records.test_migration.ReadOnlyTest.test_holds_and_repairs_do_not_migrate_the_first_version
         records.test_migration.ReadOnlyTest.test_holds_and_repairs_do_not_migrate_the_fourth_version
         records.test_migration.FirstUseTest.test_run_once_sees_a_cancelled_job_during_the_migration
-        records.test_migration.FirstUseTest.test_each_command_that_uses_the_queue_migrates_it
+        records.test_migration.FirstUseTest.test_each_command_that_changes_the_queue_migrates_it
+        records.test_migration.FirstUseTest.test_worker_that_looks_for_its_queue_migrates_it
     """,
     "`edit` requires POSIX": """
         holds.files.test_edit
