@@ -184,7 +184,7 @@ class TwoWorkersTest(CommandTest):
             workers = [self.start(program=(sys.executable, "-c", WORKER)) for _ in range(2)]
             self.assertEqual([each.wait(TIMEOUT_SECONDS) for each in workers], [0, 0])
             self.assertEqual(connection.execute("SELECT * FROM run").fetchall(), [("long",)])
-        kinds = [event.kind for event in history("long", db=db)]
+        kinds = [event.event for event in history("long", db=db)]
         self.assertEqual(kinds, ["started", "succeeded"])
 
     def test_other_worker_waits_as_after_an_outage(self):

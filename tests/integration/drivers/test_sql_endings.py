@@ -305,4 +305,4 @@ class DjangoInLeaseFileTest(SqlTestCase):
         with self.losing_hold() as held:
             cancel("job")
             self.assertRaisesRegex(Exception, "cancelled", self.app.write, held, "stale")
-        self.assertIn("transaction_rejected", [event.kind for event in history("job")])
+        self.assertIn("transaction_rejected", [event.event for event in history("job")])
