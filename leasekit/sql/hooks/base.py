@@ -1,7 +1,7 @@
 """What the hooks of several drivers share."""
 
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing
 from inspect import iscoroutinefunction
 from typing import Any, Final
 
@@ -27,7 +27,7 @@ SELECT 1 WHERE txid_current_if_assigned() IS NOT NULL AND NOT {_IS_FENCED} AND {
 """
 FIND_FENCE: Final = f"SELECT 1 WHERE {_IS_FENCED}"
 
-Around = Callable[..., Iterator[None]]  # takes a method's arguments, and yields for its call
+Around = Callable[..., AbstractContextManager[None]]  # takes the arguments of a method
 
 
 class _Wrapper:
@@ -37,7 +37,7 @@ class _Wrapper:
         self.method = method
         self.is_own = is_own  # the method was an attribute of the object, and not of its class
         self.is_removed = False
-        self._around = contextmanager(around)
+        self._around = around
         self._is_async: bool = (
             method._is_async if type(method) is _Wrapper else iscoroutinefunction(method)
         )
@@ -56,7 +56,7 @@ class _Wrapper:
 
 
 def wrap(ending: Ending, target: Any, name: str, around: Around) -> None:
-    """Run a generator around each call of one object's method, until the hooks are removed."""
+    """Enter a context around each call of one object's method, until the hooks are removed."""
     if not (hasattr(target, name) and hasattr(target, "__dict__")):
         raise missing_hook_error(target, name)
     wrapper = _Wrapper(getattr(target, name), around, is_own=name in vars(target))

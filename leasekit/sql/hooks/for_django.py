@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from django.db import connections
@@ -34,10 +35,12 @@ class DjangoHooks:
     def _note_call(self) -> None:
         self._savepoints = [*self._connection.savepoint_ids]
 
+    @contextmanager
     def _set_rollback(self, *_: object) -> Iterator[None]:
         yield
         self._is_requested = self._connection.needs_rollback
 
+    @contextmanager
     def _roll_back_savepoint(self, savepoint: str = "") -> Iterator[None]:
         is_silent = not (self._is_requested or self._ending.is_new(sys.exception()))
         self._is_requested = False
@@ -45,12 +48,14 @@ class DjangoHooks:
             self._ending.note_failed_commit()
         yield
 
+    @contextmanager
     def _roll_back(self) -> Iterator[None]:
         if self._is_atomic and not (self._is_requested or self._connection.in_atomic_block):
             self._ending.note_failed_commit(sys.exception())
         yield
         self._ending.stop()
 
+    @contextmanager
     def _commit(self) -> Iterator[None]:
         ending, connection = self._ending, self._connection
         if not connection.in_atomic_block and has_failed(connection.connection):
@@ -69,6 +74,7 @@ class DjangoHooks:
         self._ending.note_statement(str(statement))
         return execute(statement, *others)
 
+    @contextmanager
     def _close(self) -> Iterator[None]:
         self._ending.note_close(sys.exception(), self._would_lose_writes)
         yield

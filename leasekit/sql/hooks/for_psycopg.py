@@ -7,6 +7,7 @@ through the connection's `wait`, as every other command does.
 import re
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from types import FrameType
 from typing import Any, Final, Literal
 
@@ -31,6 +32,7 @@ class PsycopgHooks:
         wrap(ending, connection, "close", self._close)
         ending.check_at_end = self._check_later_transaction
 
+    @contextmanager
     def _wait(self, *_: object) -> Iterator[None]:
         ending, had_failed = self._ending, has_failed(self._connection)
         if ending.suspect_step:
@@ -63,12 +65,14 @@ class PsycopgHooks:
             else:
                 self._ending.stop()
 
+    @contextmanager
     def _roll_back(self) -> Iterator[None]:
         """A pool rolls back a connection that is returned in a transaction."""
         if (frame := _find_method()) and frame.f_globals["__name__"].startswith("psycopg_pool"):
             self._note_close()
         yield
 
+    @contextmanager
     def _close(self) -> Iterator[None]:
         self._note_close()
         yield

@@ -5,7 +5,7 @@ With asyncio, they run in a greenlet, which has neither the caller's frames nor 
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from types import FrameType
 from typing import Any
 lazy import asyncio
@@ -58,7 +58,7 @@ class SQLAlchemyHooks:
 
     def _listen(self, source: object, name: str, listener: Callable[..., None]) -> None:
         event.listen(source, name, listener)
-        self._listeners.callback(event.remove, source, name, listener)
+        self._listeners.callback(_remove_listener, source, name, listener)
 
     # ---- The connection
 
@@ -88,13 +88,16 @@ class SQLAlchemyHooks:
             self._check_refusal()
             ending.stop()
 
+    @contextmanager
     def _close_connection(self) -> Iterator[None]:
         """A session closes its connection after each commit, and goes on with another."""
-        yield from self._closing()
+        with self._closing():
+            yield
         if not self._session:
             self._check_refusal()
             self._stop()
 
+    @contextmanager
     def _closing(self) -> Iterator[None]:
         was_closing, self._is_closing = self._is_closing, True
         try:
@@ -108,6 +111,7 @@ class SQLAlchemyHooks:
 
     # ---- The session
 
+    @contextmanager
     def _close_session(self) -> Iterator[None]:
         """It forgets its pending changes before it closes its transaction."""
         self._note_unflushed()
@@ -116,6 +120,7 @@ class SQLAlchemyHooks:
         if not self._ending.is_open:  # or else it has only joined the connection's transaction
             self._stop()
 
+    @contextmanager
     def _roll_back_session(self, *_: object) -> Iterator[None]:
         self._note_unflushed()
         self._check_refusal()
@@ -129,6 +134,7 @@ class SQLAlchemyHooks:
             self._has_unflushed = True
             self._ending.note_later_write()
 
+    @contextmanager
     def _commit_session(self, *_: object) -> Iterator[None]:
         try:
             yield
@@ -136,10 +142,12 @@ class SQLAlchemyHooks:
             self._ending.stop()  # the caller knows that it has failed
             raise
 
+    @contextmanager
     def _close_transaction(self, *_: object) -> Iterator[None]:
         if self._has_rolled_back:
             self._note_failed_flush(self._find_exception())
-        yield from self._closing()
+        with self._closing():
+            yield
 
     def _is_in_session(self) -> bool:
         return self._session is not None and self._session.get_transaction() is self._transaction
@@ -183,6 +191,11 @@ class SQLAlchemyHooks:
             return sys.exception()
         error: BaseException | None = self._dbapi.run_async(_find_awaiting_exception)
         return sys.exception() or error
+
+
+def _remove_listener(source: object, name: str, listener: Callable[..., None]) -> None:
+    if not (isinstance(source, Connection) and source.closed):  # which has no more events
+        event.remove(source, name, listener)
 
 
 def _find_awaiting_frame() -> FrameType | None:
