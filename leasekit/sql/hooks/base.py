@@ -1,8 +1,7 @@
 """What the hooks of several drivers share."""
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager, closing
-from inspect import iscoroutinefunction
+from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, Final
 
 from leasekit.backends.base import LIBPQ_IN_ERROR
@@ -26,6 +25,11 @@ FIND_UNFENCED_WRITES: Final = f"""
 SELECT 1 WHERE txid_current_if_assigned() IS NOT NULL AND NOT {_IS_FENCED} AND {_HAS_WRITES}
 """
 FIND_FENCE: Final = f"SELECT 1 WHERE {_IS_FENCED}"
+MISSING_HOOK: Final = (
+    "cannot fence this connection, because {0.__module__}.{0.__qualname__} has no hook {1!r} that "
+    "shows how a transaction ends; upgrade leases, or use an earlier release of the driver"
+)
+_NOTHING: Final = nullcontext()
 
 Around = Callable[..., AbstractContextManager[None]]  # takes the arguments of a method
 
@@ -35,31 +39,27 @@ class _Wrapper:
 
     def __init__(self, method: Callable[..., Any], around: Around, *, is_own: bool) -> None:
         self.method = method
+        self.around = around
         self.is_own = is_own  # the method was an attribute of the object, and not of its class
         self.is_removed = False
-        self._around = around
-        self._is_async: bool = (
-            method._is_async if type(method) is _Wrapper else iscoroutinefunction(method)
-        )
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        if self.is_removed:
-            return self.method(*args, **kwargs)
-        if self._is_async:
-            return self._call_async(*args, **kwargs)
-        with self._around(*args):
+        with _NOTHING if self.is_removed else self.around(*args):
             return self.method(*args, **kwargs)
 
-    async def _call_async(self, *args: Any, **kwargs: Any) -> Any:
-        with self._around(*args):
+
+class _AsyncWrapper(_Wrapper):
+    async def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        with _NOTHING if self.is_removed else self.around(*args):
             return await self.method(*args, **kwargs)
 
 
-def wrap(ending: Ending, target: Any, name: str, around: Around) -> None:
+def wrap(ending: Ending, target: Any, name: str, around: Around, *, is_async: bool = False) -> None:
     """Enter a context around each call of one object's method, until the hooks are removed."""
     if not (hasattr(target, name) and hasattr(target, "__dict__")):
-        raise missing_hook_error(target, name)
-    wrapper = _Wrapper(getattr(target, name), around, is_own=name in vars(target))
+        raise TypeError(MISSING_HOOK.format(type(target), name))
+    kind = _AsyncWrapper if is_async else _Wrapper
+    wrapper = kind(getattr(target, name), around, is_own=name in vars(target))
     ending.hooks.callback(_unwrap, target, name, wrapper)
     setattr(target, name, wrapper)
 
@@ -67,20 +67,11 @@ def wrap(ending: Ending, target: Any, name: str, around: Around) -> None:
 def _unwrap(target: Any, name: str, wrapper: _Wrapper) -> None:
     """Two holders can have wrapped the method, and can finish in either order."""
     wrapper.is_removed = True
-    while type(outermost := vars(target).get(name)) is _Wrapper and outermost.is_removed:
+    while isinstance(outermost := vars(target).get(name), _Wrapper) and outermost.is_removed:
         if outermost.is_own:
             setattr(target, name, outermost.method)
         else:
             delattr(target, name)
-
-
-def missing_hook_error(target: object, name: str) -> TypeError:
-    """Return the error for a release of a driver that cannot be watched."""
-    kind = f"{type(target).__module__}.{type(target).__qualname__}"
-    return TypeError(
-        f"cannot fence this connection, because {kind} has no hook {name!r} that shows how a "
-        "transaction ends; upgrade leases, or use an earlier release of the driver"
-    )
 
 
 def has_failed(driver: object) -> bool:

@@ -15,7 +15,7 @@ import psycopg
 from psycopg.pq import ExecStatus, TransactionStatus
 
 from leasekit.sql.endings import COMMENTS, Ending
-from leasekit.sql.hooks.base import FIND_FENCED_WRITES, FIND_UNFENCED_WRITES, has_failed, wrap
+from leasekit.sql.hooks.base import FIND_FENCED_WRITES, FIND_UNFENCED_WRITES, wrap
 
 COMMAND: Final = re.compile(rf"(?is){COMMENTS}(?:(COMMIT|END)|ROLLBACK|ABORT)\b(?!.*\bTO\b)")
 
@@ -26,15 +26,17 @@ class PsycopgHooks:
     """Watches a synchronous or an asynchronous connection."""
 
     def __init__(self, ending: Ending, connection: psycopg.BaseConnection[Any]) -> None:
-        self._ending, self._connection, self._pgconn = ending, connection, connection.pgconn
-        wrap(ending, connection, "wait", self._wait)
-        wrap(ending, connection, "rollback", self._roll_back)
-        wrap(ending, connection, "close", self._close)
+        self._ending, self._pgconn = ending, connection.pgconn
+        is_async = isinstance(connection, psycopg.AsyncConnection)
+        wrap(ending, connection, "wait", self._wait, is_async=is_async)
+        wrap(ending, connection, "rollback", self._roll_back, is_async=is_async)
+        wrap(ending, connection, "close", self._close, is_async=is_async)
         ending.check_at_end = self._check_later_transaction
 
     @contextmanager
     def _wait(self, *_: object) -> Iterator[None]:
-        ending, had_failed = self._ending, has_failed(self._connection)
+        ending = self._ending
+        had_failed = self._pgconn.transaction_status == TransactionStatus.INERROR
         if ending.suspect_step:
             self._note_later_command(_find_command())
         try:
