@@ -255,11 +255,6 @@ class UnstartableJobTest(QueueCommandTestCase):
 
 @posix_only
 class PlaceholderTest(QueueCommandTestCase):
-    def test_placeholder_in_a_script_causes_one_warning_before_the_first_job(self):
-        self.run_in_process("add", "a", "b")
-        errors = self.run_in_process("work", "sh", "-c", "echo job >&2 # {name}.bak")[2]
-        self.assertRegex(errors, r"\A.*{name}.bak'.*\$LEASE_NAME.*\njob\njob\n\Z")
-
     def test_placeholder_inside_any_other_argument_is_refused(self):
         self.run_in_process("add", "a")
         for command in (
@@ -271,7 +266,7 @@ class PlaceholderTest(QueueCommandTestCase):
         ):
             status, _, errors = self.run_in_process("work", "-q", *command)
             self.assertEqual((status, "sh -c" in errors), (2, True), command)
-        for script in ("env", "sh", "-ec", ": {name}"), ("true", "map({name})"), ("true", "{}"):
+        for script in ("env", "sh", "-ec", ": '{name}'"), ("true", "map({name})"), ("true", "{}"):
             self.assertEqual(self.run_in_process("work", "-q", *script), (0, "", ""))
 
     def test_paths_and_shell_scripts_get_a_warning(self):

@@ -2,7 +2,6 @@
 
 import re
 import sys
-import textwrap
 
 import psycopg
 
@@ -131,16 +130,11 @@ class PostgresTest(DjangoProjectMixin, GuideTestCase):
 @requires_leasekit_sql
 class SQLiteTest(GuideTestCase):
     def save(self, path, block):
-        settings, database, field, write = re.findall(r"(?s)```python\n(.*?)```", SQLITE_PART)
+        settings, database = re.findall(r"(?s)```python\n(.*?)```", SQLITE_PART)
         if path.name == "settings.py":
             self.append(path, re.sub(r"(?ms)^DATABASES.*?^}\n", settings, block))
         elif path.name == "database.py":
             path.write_text(database, "utf-8")
-        elif path.name == "models.py":
-            path.write_text(re.sub(r"order = .*\n", field, block), "utf-8")
-        elif path.name == "jobs.py":
-            atomic_block = r"    with transaction.atomic\(\):\n(        .*\n)+"
-            path.write_text(re.sub(atomic_block, textwrap.indent(write, "    "), block), "utf-8")
         else:
             path.write_text(block, "utf-8")
 
