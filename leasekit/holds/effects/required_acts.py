@@ -150,6 +150,15 @@ class RequiredActs:
             step for step, task in saved if task.thread == start.thread and task.precedes(start)
         ]
 
+    def precedes_missing(self, step: str) -> bool:
+        """Return whether acts are missing, and none is known to be before a step or inside it."""
+        with self._lock:
+            missing = self._missing.copy()
+        if not missing or not missing.isdisjoint(self.list_possibly_inside(step)):
+            return False
+        start, stored = self._order(step), missing & self._earlier.keys()
+        return all(self._order(act) > start for act in stored)
+
     def list_possibly_inside(self, step: str) -> list[str]:
         """Return the acts that a step's function can have called, at any depth."""
         stored = self._earlier.get(step)

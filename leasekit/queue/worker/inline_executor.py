@@ -17,8 +17,9 @@ from typing import Final
 
 from leasekit.holds.held import Held
 from leasekit.queue.worker.attempt import Attempt
-from leasekit.queue.worker.handlers import LimitExceeded, end_handler, is_shutdown, run_handler
+from leasekit.queue.worker.handlers import end_handler, run_handler
 from leasekit.queue.worker.loop import Executor, Worker
+from leasekit.util.shutdown import LimitExceeded, is_shutdown
 from leasekit.util.threads import Wakeup, are_threads_greenlets, start_with_signals_blocked
 from leases import scoped, suppress_errors
 

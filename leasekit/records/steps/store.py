@@ -90,6 +90,12 @@ def detach_act(session: Session, caller: Caller, step: str) -> None:
     update_step(session, caller.name, step, partial(transitions.detach_act, caller=caller), caller)
 
 
+def discard_refusal(session: Session, caller: Caller, step: str) -> None:
+    """Try to store that no retry may replay the `NotPerformed` of an effect."""
+    transition = partial(transitions.discard_refusal, caller=caller)
+    update_step(session, caller.name, step, transition, caller)
+
+
 def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> None:
     """Try to clear the intent of a call that had no effect."""
     transition = partial(transitions.withdraw, call=call, refusal=refusal)

@@ -12,8 +12,8 @@ clear it.
 
 A step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
 `add_positions` notes its use of LangGraph, and `accept` ends a conflict. For the replay rule,
-the binding has an `Act`, which `note_departure`, `clear_departure`, `detach_act` and `accept`
-change.
+the binding has an `Act`, which `note_departure`, `clear_departure`, `detach_act`,
+`discard_refusal` and `accept` change.
 
 `resolve` and `withdraw` leave an owed step open, but without a call, so that `begin` can start one.
 `owe_provisionally` applies to a running call, in case its attempt crashes, and `waive` undoes that.
@@ -117,6 +117,14 @@ def detach_act(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
     if not (effect and effect.act and _is_latest(stored, caller)):
         return stored
     return stored._replace(effect=effect.with_act(effect.act._replace(enclosing=[])))
+
+
+def discard_refusal(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
+    """Keep a retry from replaying a refusal, which can be why the caller has failed."""
+    effect = stored.effect
+    if not (effect and effect.act and _is_latest(stored, caller)):
+        return stored
+    return stored._replace(effect=effect.with_act(effect.act._replace(refusal=None)))
 
 
 def _new_intent(effect: Effect | None, call: Call) -> Effect:
@@ -289,7 +297,6 @@ def add_positions(
 
 
 def update_job(stored: StepRecord, now: int, transition: Transition) -> StepRecord:
-    """Apply a transition to the job to which the step belongs, if there is one."""
     """Apply a transition to the job of a step that was just settled, if it was the last one."""
     if stored.job is None or stored.has_other_intent:
         return stored

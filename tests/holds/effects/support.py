@@ -5,7 +5,9 @@ import re
 from contextlib import contextmanager, suppress
 from unittest import mock
 
-from leasekit import NotPerformed, ToolConflict, hold, status
+from leasekit import GiveUp, NotPerformed, ToolConflict, hold, status
+from leasekit.agents import current, tool
+from leasekit.holds.effects import replay_rule
 from leasekit.records.events.logger import warn_once
 from leasekit.records.jobs import transitions
 from leasekit.records.jobs.claims import ClaimRequest
@@ -143,3 +145,82 @@ class ValueTestCase(EffectTestCase):
             replayed = self.pay(annotation, value, name)
             self.assertEqual((type(replayed), replayed), (type(value), value))
         self.assertEqual(self.calls.count(name), 1)
+
+
+class RuleTestCase(EffectTestCase):
+    """`calls` has the name of each act that was performed."""
+
+    def act(self, step, **options):
+        return current().effect(step, lambda key: self.calls.append(step), **options)
+
+    async def act_async(self, step):
+        async def perform(key):
+            self.calls.append(step)
+
+        await current().effect(step, perform)
+
+    def follow(self, path):
+        """Each item is the name of an act, or a function."""
+        for each in path:
+            self.act(each) if isinstance(each, str) else each()
+
+    def around(self, *path, repeat=True):
+        return lambda: current().effect("outer", lambda key: self.follow(path), repeat=repeat)
+
+    def run_job(self, handler):
+        return run_job(handler, db=os.environ["LEASES_DB"])
+
+    def setUp(self):
+        super().setUp()
+        no_wait = mock.patch.object(replay_rule, "DEFAULT_WAIT_SECONDS", 0)
+        no_wait.start()
+        self.addCleanup(no_wait.stop)
+
+    def attempt(self, *path):
+        self.run_job(lambda held: self.follow(path))
+
+    def fail_after(self, *path):
+        self.assertRaises(InterruptedError, self.attempt, *path, crash)
+
+    def assert_stops(self, *path, reason="replay required"):
+        before = list(self.calls)
+        self.assertRaisesRegex(GiveUp, reason, self.attempt, *path)
+        self.assertEqual(self.calls, before)
+
+    def assert_done(self, *calls):
+        self.assertEqual((self.job().state, self.calls), ("done", list(calls)))
+
+    def list_skipped(self):
+        return [each.step for each in self.job().details.steps if each.skipped]
+
+    def raising_once(self, error):
+        """Return a call of a tool that refuses it the first time, and whose caller continues."""
+        errors = [error]
+
+        @tool(once_per=[], refusals=[type(error)])
+        def pay():
+            if errors:
+                raise errors.pop()
+            self.calls.append("pay")
+
+        return catching(pay)
+
+
+def crash():
+    raise InterruptedError
+
+
+def allow_skipping():
+    current().allow_skipping()
+
+
+def require_replay(wait=0):
+    current().require_replay(wait=wait)
+
+
+def catching(function, *arguments):
+    def call():
+        with suppress(Exception):
+            function(*arguments)
+
+    return call

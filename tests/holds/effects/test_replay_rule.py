@@ -2,10 +2,8 @@
 
 import asyncio
 import math
-import os
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import dataclass
 from datetime import timedelta
@@ -24,91 +22,16 @@ from leasekit import (
     retry,
 )
 from leasekit.agents import current, tool
-from leasekit.holds.effects import replay_rule
 from leasekit.records.steps import store, stored_format
-from leasekit.testing import run_job
-from tests.holds.effects.support import EffectTestCase
+from tests.holds.effects.support import (
+    RuleTestCase,
+    allow_skipping,
+    catching,
+    crash,
+    require_replay,
+)
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
-
-
-class RuleTestCase(EffectTestCase):
-    """`calls` has the name of each act that was performed."""
-
-    def act(self, step, **options):
-        return current().effect(step, lambda key: self.calls.append(step), **options)
-
-    async def act_async(self, step):
-        async def perform(key):
-            self.calls.append(step)
-
-        await current().effect(step, perform)
-
-    def follow(self, path):
-        """Each item is the name of an act, or a function."""
-        for each in path:
-            self.act(each) if isinstance(each, str) else each()
-
-    def around(self, *path, repeat=True):
-        return lambda: current().effect("outer", lambda key: self.follow(path), repeat=repeat)
-
-    def run_job(self, handler):
-        return run_job(handler, db=os.environ["LEASES_DB"])
-
-    def setUp(self):
-        super().setUp()
-        no_wait = mock.patch.object(replay_rule, "DEFAULT_WAIT_SECONDS", 0)
-        no_wait.start()
-        self.addCleanup(no_wait.stop)
-
-    def attempt(self, *path):
-        self.run_job(lambda held: self.follow(path))
-
-    def fail_after(self, *path):
-        self.assertRaises(InterruptedError, self.attempt, *path, crash)
-
-    def assert_stops(self, *path, reason="replay required"):
-        before = list(self.calls)
-        self.assertRaisesRegex(GiveUp, reason, self.attempt, *path)
-        self.assertEqual(self.calls, before)
-
-    def assert_done(self, *calls):
-        self.assertEqual((self.job().state, self.calls), ("done", list(calls)))
-
-    def list_skipped(self):
-        return [each.step for each in self.job().details.steps if each.skipped]
-
-    def raising_once(self, error):
-        """Return a call of a tool that refuses it the first time, and whose caller continues."""
-        errors = [error]
-
-        @tool(once_per=[], refusals=[type(error)])
-        def pay():
-            if errors:
-                raise errors.pop()
-            self.calls.append("pay")
-
-        return catching(pay)
-
-
-def crash():
-    raise InterruptedError
-
-
-def allow_skipping():
-    current().allow_skipping()
-
-
-def require_replay(wait=0):
-    current().require_replay(wait=wait)
-
-
-def catching(function, *arguments):
-    def call():
-        with suppress(Exception):
-            function(*arguments)
-
-    return call
 
 
 class PathTest(RuleTestCase):
