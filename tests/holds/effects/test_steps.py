@@ -292,6 +292,23 @@ class MisuseTest(EffectTestCase):
             self.assertRaises(EffectResultUnavailable, held.effect, "outer", nest, repeat=True)
             self.assertEqual(held.effect("outer", self.send, repeat=True), "receipt 1")
 
+    def test_key_that_json_would_change_is_refused_only_if_the_step_can_be_repeated(self):
+        def look_up(key):
+            return [{101: 5}]
+
+        self.leave_intent("checked", repeat=True)
+        with self.failing_hold() as held:
+            self.assertEqual(held.effect("once", look_up), [{"101": 5}])
+            self.assertEqual(held.tool(once_per=[], repeat=True)(look_up)(""), [{"101": 5}])
+            with self.assertRaisesRegex(EffectResultUnavailable, "key 101, which JSON would"):
+                held.effect("stock", look_up, repeat=True)
+            with self.assertRaisesRegex(TypeError, "of check has the key 101"):
+                held.effect("checked", self.send, check=look_up, repeat=True)
+        resolve("job", "stock", attempt=1, again=True)
+        with self.hold() as held:
+            self.assertEqual(held.effect("once", look_up, repeat=True), [{"101": 5}])
+            self.assertEqual(held.effect("stock", lambda key: {"101": 5}, repeat=True), {"101": 5})
+
     def test_recurring_hold_cannot_use_effects(self):
         with hold("job") as held, self.assertRaisesRegex(ValueError, "once=True"):
             held.effect("mail", self.send)
