@@ -128,19 +128,6 @@ class SharedToolTest(EffectTestCase):
         with self.assertLogs("leasekit", "ERROR"):
             self.assertRaisesRegex(RuntimeError, "outside a job", run_job, handler)
 
-    def test_tool_on_a_plain_thread_fails_neither_of_two_attempts(self):
-        both = threading.Barrier(2, timeout=TIMEOUT_SECONDS)
-
-        def handler(held):
-            both.wait()
-            with ThreadPoolExecutor() as pool:
-                pool.submit(self.shared, "ada").exception()
-            both.wait()
-
-        add("a"), add("b")
-        with self.assertLogs("leasekit", "ERROR"):
-            self.assertEqual(self.work(handler, concurrency=2, attempts=1), [])
-
     def test_invalid_option_is_refused_at_the_definition(self):
         self.assertRaises(TypeError, tool, once_per="to")
         self.assertRaises(ValueError, tool(once_per=["missing"]), self.send)

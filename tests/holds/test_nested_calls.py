@@ -6,8 +6,10 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
+from unittest import mock
 
-from leasekit import Retry, add, coroutines
+from leasekit import EffectUnknown, Retry, add, coroutines
+from leasekit.agents import tool
 from leasekit.testing import run_job
 from tests.holds.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -169,7 +171,7 @@ class NestedCallTest(EffectTestCase):
             on_thread(new_inner(held, Retry()), "ada")
             return held.effect("model", self.send, repeat=True)
 
-        with self.assert_warns_once("copy_context"), self.assertRaises(Retry), self.hold() as held:
+        with self.assertRaises(Retry), self.hold() as held:
             call_outer(held, apologize)
         self.assertEqual(self.calls, [])
 
@@ -217,3 +219,75 @@ class NestedCallTest(EffectTestCase):
             has_started.wait(TIMEOUT_SECONDS)
             call_outer(held, send)
         self.assert_outer("done")
+
+
+class HiddenCallerTest(EffectTestCase):
+    """A call without `repeat` catches the failure of one on a thread without the context."""
+
+    def list_steps(self):
+        return {step.step: step.state for step in self.job().details.steps}
+
+    def postpone_inside(self, held, submit=on_thread):
+        return call_outer(held, lambda: repr(submit(new_inner(held, Retry()), "ada").exception()))
+
+    def assert_retry_cannot_skip(self):
+        with self.assertRaisesRegex(EffectUnknown, "inner"), self.hold() as held:
+            self.postpone_inside(held)
+
+    def test_retry_that_replays_the_caller_does_not_succeed(self):
+        with self.assertRaises(Retry), self.hold() as held:
+            self.postpone_inside(held)
+        self.assert_retry_cannot_skip()
+
+    def test_caller_can_be_in_the_same_pool(self):
+        with self.assertRaises(Retry), self.hold() as held, ThreadPoolExecutor(2) as pool:
+            pool.submit(self.postpone_inside, held, pool.submit).result()
+        self.assert_retry_cannot_skip()
+
+    def test_step_is_owed_before_a_crash_can_follow_the_result(self):
+        with self.assertRaises(Retry), self.hold() as held:
+            self.postpone_inside(held)
+            steps = self.list_steps()
+        self.assertEqual(steps, {"outer()": "done", 'inner(to="ada")': "open"})
+
+    def test_retry_succeeds_if_the_call_was_only_parallel(self):
+        with self.assertRaises(Retry), self.hold() as held:
+            self.postpone_inside(held)
+        with self.hold() as held:
+            self.postpone_inside(held)
+            on_thread(new_inner(held, Retry()), "ada", "good").result()
+
+    def test_effect_that_could_not_start_is_owed_unless_its_own_pool_has_the_caller(self):
+        def stop_and_send():
+            held._gate.calls.decide(Retry())
+            on_thread(held.effect, "nested", self.send)
+            pool.submit(held.effect, "queued", self.send).exception()
+
+        with self.assertRaises(Retry), self.hold() as held, ThreadPoolExecutor(2) as pool:
+            pool.submit(call_outer, held, stop_and_send).result()
+        self.assertEqual(self.list_steps(), {"outer()": "done", "nested": "open"})
+
+    def test_mistake_keeps_the_caller_from_being_recorded(self):
+        @tool(once_per=[])
+        def shared():
+            pass
+
+        def reuse():
+            for _ in range(2):
+                held.effect("mail", self.send)
+
+        for name, mistake, kind in (
+            ("context", shared, RuntimeError),
+            ("reuse", reuse, ValueError),
+            ("argument", lambda: new_inner(held, Retry())(object()), TypeError),
+        ):
+            with self.subTest(name), mock.patch("leasekit.holds.held.get_logger"):
+                with self.assertRaises(kind), self.hold(name) as held:
+                    call_outer(held, lambda mistake=mistake: repr(on_thread(mistake)))
+                self.assertEqual([each.step for each in self.job(name).effects], ["outer()"])
+
+    def test_reuse_lets_the_running_call_of_its_step_finish(self):
+        add("job")
+        with self.assertRaises(ValueError), self.hold() as held:
+            held.effect("mail", lambda key: repr(on_thread(held.effect, "mail", self.send)))
+        self.assertEqual(self.list_steps(), {"mail": "done"})

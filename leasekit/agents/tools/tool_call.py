@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from leasekit.agents.replay.holder import replay_of
 from leasekit.agents.replay.recording import Failure
-from leasekit.agents.tools import frameworks, refusals
+from leasekit.agents.tools import frameworks, missing_outcomes, refusals
 from leasekit.agents.tools.tool_steps import Use, tool_steps_of
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, Retry
 from leasekit.holds.calls import Phase, ticks
@@ -38,6 +38,7 @@ class ToolCall(FunctionCall):
     """An exception decides the work as soon as it is raised, unless the model can safely handle it.
 
     The model can handle a refusal, and an error of a repeatable tool, but none of the DECISIONS.
+    If that tool has `key`, the work still needs its outcome; see `missing_outcomes`.
     `owner` is the object whose method it calls, if any.
     """
 
@@ -79,12 +80,15 @@ class ToolCall(FunctionCall):
 
     def check_was_awaited(self) -> Exception | None:
         """The work can succeed without a replay, and without a call whose caller was cancelled."""
-        is_needed = self._is_awaited and not tool_steps_of(self.gate).is_done(self.step)
+        is_overdue = self._use.has_key and self._has_started and self.calls.phase >= Phase.HALTED
+        is_done = tool_steps_of(self.gate).is_done(self.step)
+        is_needed = (self._is_awaited or (is_overdue and self.may_repeat)) and not is_done
         return self._still_running_error() if is_needed else None
 
     async def _perform_in_turn(self) -> Any:
         try:
             value = await super()._perform_in_turn()
+            missing_outcomes.note_outcome(self)
             self._check_use_of_step()
         except protocol.RefusedBefore as refused:
             await self._note_replay(is_refusal=True)
@@ -107,6 +111,8 @@ class ToolCall(FunctionCall):
                 self.decide(RuntimeError(f"step {self.step!r} was ended by {error!r}{advice}"))
             elif self._is_awaited:  # and overdue, unless the cancellation releases it
                 self.site.require(lambda: self.step)
+            if self._has_started and self.may_repeat and self._use.has_key:
+                missing_outcomes.require_outcome(self, error)
             raise
         finally:
             self._harmless = self._owner = None
@@ -154,6 +160,16 @@ class ToolCall(FunctionCall):
             )
             failure = failure._replace(began_tick=self._created_tick)
             replay_of(self.gate).recording.note_failure(self.identity, failure)
+            if self._use.has_key:
+                self._track_outcome(error, had_no_effect=had_no_effect, is_replay=is_replay)
+
+    def _track_outcome(self, error: Exception, *, had_no_effect: bool, is_replay: bool) -> None:
+        """A replayed error leaves nothing to learn if a later call has settled its step."""
+        stored = self._steps.earlier.get(self.step)
+        if had_no_effect:
+            missing_outcomes.note_outcome(self)
+        elif not is_replay or (stored and stored.state == "open"):
+            missing_outcomes.require_outcome(self, error, is_replay=is_replay)
 
     def _is_refusal(self, error: Exception) -> bool:
         return super()._is_refusal(error) and not frameworks.hides_lost_reply(error)

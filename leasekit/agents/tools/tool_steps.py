@@ -58,11 +58,13 @@ class ToolSteps:
     Attributes:
         tools: The code of each tool, by its name.
         call_ticks: By step, when a tool last called it.
+        missing_outcomes: The steps that keep the work from succeeding; see that module.
     """
 
     def __init__(self, steps: Steps) -> None:
         self.tools: dict[str, object] = {}
         self.call_ticks: dict[str, int] = {}
+        self.missing_outcomes: set[str] = set()
         self.uses: dict[str, Use] = {}  # the latest of each step
         self._steps = steps
         self._latest: dict[str, str] = {}  # by tool, the step of its latest use

@@ -214,7 +214,9 @@ class _Tool:
 
     def decide(self, error: Exception) -> None:
         """Decide the work for a call that cannot start."""
-        ActiveCall(self._gate.calls, self._name).decide(error)
+        call = ActiveCall(self._gate.calls, self._name)
+        call.fail_hidden_ancestors(error)
+        call.decide(error)
         site = new_call_site(self._gate)
         site.has_decided = True  # so that no enclosing call stands for it
         if site.is_recorded():

@@ -16,18 +16,21 @@ intent until some attempt makes the call. Such a call is owed if it:
 - Was still running at a shutdown or at `limit`, or is an asynchronous tool that outlasted the wait.
 - Was running when its caller was recorded, or started later, and has no result at a crash, a
   takeover or `cancel`.
+- Has failed the attempt, or could not start, on a thread without the context, and any call that
+  can enclose it is recorded.
+- Is a tool with `key` and `repeat`, and has failed without a refusal.
 
 An attempt that crashes stores nothing more. A running call is therefore owed *provisionally*,
 before its caller is recorded, and the attempt waives that once it can do without the call.
 """
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 lazy import inspect
 
 from leasekit.backends.base import Session
 from leasekit.errors import GiveUp
-from leasekit.holds.calls import ORIGIN_ATTRIBUTE, Phase, enclosing_calls
+from leasekit.holds.calls import ORIGIN_ATTRIBUTE, ActiveCall, Phase, enclosing_calls
 from leasekit.holds.effects import protocol
 from leasekit.holds.gate import WriteGate
 from leasekit.records.events.exceptions import walk_exceptions
@@ -93,6 +96,16 @@ class CallSite:
         """A call that has decided the work is needed, even if its callers were cancelled."""
         self.has_decided = True
         self.require(lambda: step)
+
+    def require_after_end(self, step: str, possible_callers: Sequence[ActiveCall]) -> None:
+        """Like `require_decider`, but until `release_ended_call`, whatever `release` says."""
+        outer = [*self._outer, *possible_callers]
+        if outer or self._is_task_recorded:
+            release_ended_call(self._gate, step)
+            ended = _EndedSite(self._gate, self._is_task_recorded)
+            ended._outer, ended._call = outer, self._call
+            ended.require_decider(step)
+            ended.register(step)
 
     def require_if_work_fails_with(self, error: Exception, step: str) -> None:
         """Work that fails with a call's exception needs that call."""
@@ -200,9 +213,38 @@ class CallSite:
             store.waive(session, call)
 
 
+class _EndedSite(CallSite):
+    """The site of a call that has ended without the outcome that the work needs."""
+
+    def register(self, step: str) -> None:
+        """Let `list_skippable_sites` find the site until the work has ended."""
+        states = self._gate.states
+        states.setdefault(_EndedSite, {})[step] = self
+
+        def forget_sites() -> None:
+            states.pop(_EndedSite, None)  # they refer to the gate
+
+        self._gate.end_checks[_EndedSite] = forget_sites
+
+    def lacks_provisional_step(self) -> bool:
+        """Return whether a retry can skip the call, but its step is not yet owed."""
+        return self._find_step is not None and self.is_recorded()
+
+    def update_provisional_step(self, session: Session) -> None:
+        """Owe the step for good, because the work cannot come to do without it."""
+        self._store_owed_step(session)
+
+
+def release_ended_call(gate: WriteGate, step: str) -> None:
+    """Undo `CallSite.require_after_end`."""
+    if site := gate.states.get(_EndedSite, {}).pop(step, None):
+        site.release()
+
+
 def list_skippable_sites(gate: WriteGate) -> list[CallSite]:
     """Return the sites to update before a result or a checkpoint lets a retry skip their calls."""
-    sites = (each.site for each in gate.calls.list_running())
+    sites = [each.site for each in gate.calls.list_running()]
+    sites += gate.states.get(_EndedSite, {}).copy().values()
     return [site for site in sites if site and site.lacks_provisional_step()]
 
 

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from leasekit.errors import EffectResultUnavailable, GiveUp, Retry, is_final
 from leasekit.holds.stop import is_limit_error
+from leasekit.holds.suspects import Suspected
 from leasekit.records.events.exceptions import describe_exception, walk_exceptions
 from leasekit.records.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
 from leasekit.records.jobs.lock_waits import Blockage, find_blockage
@@ -55,6 +56,8 @@ def blocked(blockage: Blockage, error: BaseException | None = None) -> HandlerEx
 
 def raised(error: Exception) -> HandlerExit:
     """Describe a handler that raised an ordinary exception, `Retry` or `GiveUp`."""
+    if isinstance(error, Suspected):
+        return HandlerExit(Verdict(VerdictKind.STOPPED, str(error)))
     kind, summary, delay_ms = VerdictKind.FAILED, "", 0
     if isinstance(error, Deferred):
         kind, summary = VerdictKind.DEFERRED, error.reason

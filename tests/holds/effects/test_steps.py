@@ -82,11 +82,10 @@ class ReplayTest(EffectTestCase):
         for name, value in ("object", object()), ("large", "x" * MAX_JSON_BYTES):
             function = mock.Mock(return_value=value)
             for _ in range(2):
-                with self.failing_hold(name) as held:
+                with self.assertRaisesRegex(ValueError, "already used"), self.hold(name) as held:
                     with self.assertRaises(EffectResultUnavailable):
                         held.effect("mail", function, repeat=True)
-                    with self.assertRaisesRegex(ValueError, "already used"):
-                        held.effect("mail", function)
+                    held.effect("mail", function)
             resolve(name, "mail", attempt=1, done="supplied")
             with self.hold(name) as held:
                 self.assertEqual(held.effect("mail", function), "supplied")
@@ -265,22 +264,15 @@ class OpenIntentTest(EffectTestCase):
 
 
 class MisuseTest(EffectTestCase):
-    def test_step_that_returned_cannot_be_reused(self):
-        for _ in range(2):  # after a call, and after a replay
-            with self.failing_hold() as held:
+    def test_reuse_of_a_step_that_returned_fails_the_work_even_if_it_is_caught(self):
+        for repeat in False, False, True:  # after a call, and after a replay
+            with self.assertRaisesRegex(ValueError, "already used"), self.hold() as held:
                 held.effect("mail", self.send)
-                for repeat in False, True:
-                    with self.assertRaisesRegex(ValueError, "already used"):
-                        held.effect("mail", self.send, repeat=repeat)
+                self.assertRaises(ValueError, held.effect, "mail", self.send, repeat=repeat)
         self.assertEqual(len(self.calls), 1)
 
-    def test_reuse_is_logged_because_a_framework_can_swallow_it(self):
-        with self.assert_warns_once("mail was used twice"), self.hold() as held:
-            held.effect("mail", self.send)
-            self.assertRaises(ValueError, held.effect, "mail", self.send)
-
     def test_step_that_is_running_cannot_be_reused(self):
-        with self.failing_hold() as held, self.assertRaisesRegex(ValueError, "already used"):
+        with self.assertRaisesRegex(ValueError, "already used"), self.hold() as held:
             held.effect("mail", lambda key: held.effect("mail", self.send, repeat=True))
         self.assertEqual(self.calls, [])
 
