@@ -52,8 +52,7 @@ def _has_sqlite_transaction(objects: list[object]) -> bool:
 
 
 def _has_asyncpg_transaction(objects: list[object]) -> bool:
-    asyncpg = sys.modules.get("asyncpg")
-    connections = _instances(objects, asyncpg.Connection) if asyncpg else ()
+    connections = _instances(objects, _find_class("asyncpg", "Connection"))
     return any(not each.is_closed() and each.is_in_transaction() for each in connections)
 
 
@@ -67,19 +66,22 @@ def _has_write_lock() -> bool:
 
 
 def _find_sessions(objects: list[object]) -> Iterator[ServerSession]:
-    if psycopg := sys.modules.get("psycopg"):
-        for each in _instances(objects, psycopg.BaseConnection):
-            if not each.closed:
-                info = each.info
-                yield ServerSession("psycopg", info.dsn, info.password, info.backend_pid)
-    if psycopg2 := sys.modules.get("psycopg2"):
-        for each in _instances(objects, psycopg2.extensions.connection):
-            if not each.closed:
-                yield ServerSession("psycopg2", each.dsn, each.info.password, each.info.backend_pid)
+    for each in _instances(objects, _find_class("psycopg", "BaseConnection")):
+        if not each.closed:
+            info = each.info
+            yield ServerSession("psycopg", info.dsn, info.password, info.backend_pid)
+    for each in _instances(objects, _find_class("psycopg2.extensions", "connection")):
+        if not each.closed:
+            yield ServerSession("psycopg2", each.dsn, each.info.password, each.info.backend_pid)
 
 
-def _instances(objects: list[object], cls: type) -> Iterator[Any]:
-    return (each for each in objects if has_type(each, cls))
+def _find_class(module: str, name: str) -> type | None:
+    """Do not wait for an import, which a paused handler can have begun."""
+    return getattr(sys.modules.get(module), name, None)
+
+
+def _instances(objects: list[object], cls: type | None) -> Iterator[Any]:
+    return (each for each in objects if has_type(each, cls)) if cls else iter(())
 
 
 def is_blocking(session: ServerSession) -> bool:

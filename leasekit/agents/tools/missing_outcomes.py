@@ -19,9 +19,7 @@ from leasekit.holds.effects.step_call import StepCall
 from leasekit.records.events.exceptions import describe_exception
 
 NO_OUTCOME: Final = "step {!r} may have taken effect, but has no result, because it raised {}; {}"
-CALL_AGAIN: Final = (
-    "call it again until it returns or, if that error means it did nothing, list it in refusals"
-)
+CALL_AGAIN: Final = "call it again or, if that error proves that it did not, list it in refusals"
 RESOLVE: Final = (
     "a model has acted on that error, so look for the step's key at the receiver, and then use "
     "`leases resolve` on it with --done or --again"

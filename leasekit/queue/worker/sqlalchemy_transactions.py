@@ -3,19 +3,20 @@
 SQLAlchemy's events show which sessions and connections an attempt uses. A transaction is left alone
 if it had writes before that, or if another thread or a running task has used it since.
 
-Importing this module imports SQLAlchemy and adds the listeners. SQLAlchemy cannot add them from
-several threads, or while one uses them, and an import runs once while the other threads wait.
+This module does not import SQLAlchemy. It adds the listeners once the program does, which can be
+during a job.
 """
 
 import sys
 import threading
 from contextlib import closing
 from contextvars import ContextVar
-from importlib import import_module
+from types import ModuleType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
 from leasekit.util.context import current_task
+from leasekit.util.import_hooks import ImportHooks
 from leases import suppress_errors
 
 
@@ -36,12 +37,13 @@ class Transactions:
 
     def __init__(self) -> None:
         self.thread_id: int | None = threading.get_ident()  # None once the attempt has ended
-        self.targets: WeakSet[Any] = WeakSet()
+        self.targets: WeakSet[Any] | None = None  # until it uses any
+        _hooks.activate()
         _current.set(self)
 
     def end(self, *, has_failed: bool) -> None:
         """Roll back after a failure."""
-        for target in list(self.targets) if has_failed else ():
+        for target in list(self.targets or ()) if has_failed else ():
             with suppress_errors(Exception):  # its connection is broken
                 if target.in_transaction() and self._may_roll_back(target):
                     target.rollback()
@@ -49,8 +51,9 @@ class Transactions:
 
     async def end_async(self, *, has_failed: bool) -> None:
         """Like `end`. The rollback of an asynchronous driver can suspend."""
-        if has_failed and self.targets and (extension := sys.modules.get("sqlalchemy.ext.asyncio")):
-            await extension.AsyncSession().run_sync(lambda _: self.end(has_failed=True))
+        session_class = getattr(sys.modules.get("sqlalchemy.ext.asyncio"), "AsyncSession", None)
+        if has_failed and self.targets and session_class:
+            await session_class().run_sync(lambda _: self.end(has_failed=True))
         else:
             self.end(has_failed=has_failed)
 
@@ -91,6 +94,7 @@ def _note_use(target: Any) -> _Transaction:
     if user and not (transaction.user and transaction.user.thread_id):
         transaction.user, transaction.tasks = user, set()
         transaction.is_shared = _has_writes(target, transaction)
+        user.targets = user.targets or WeakSet()
         user.targets.add(target)
     if user and user is transaction.user:
         transaction.tasks.add(current_task())
@@ -113,41 +117,52 @@ def _has_writes(target: Any, transaction: _Transaction) -> bool:
     return bool(transaction.has_writes)
 
 
-def _listen() -> None:
-    def on_begin(target: Any) -> None:
-        _transactions[target] = _Transaction(is_standalone=bool(_find_user()), has_writes=False)
-        _note_use(target)
+def _on_begin(target: Any) -> None:
+    _transactions[target] = _Transaction(is_standalone=bool(_find_user()), has_writes=False)
+    _note_use(target)
 
-    def on_session_begin(session: Any, transaction: Any) -> None:
-        if transaction.parent is None:
-            on_begin(session)
 
-    def on_session_connect(session: Any, _: object, connection: Any) -> None:
-        _note_use(session).connections.add(connection)
-        _note_use(connection).is_standalone &= connection is session.bind
-
+def _listen_to_engines(sqlalchemy: ModuleType) -> None:
     def on_statement(connection: Any, _: object, statement: object, *__: object) -> None:
         transaction = _note_use(connection)
         if not str(statement).lstrip()[:6].upper().startswith(("SELECT", "BEGIN")):
             transaction.has_writes = None
 
+    if _has_events():
+        listen, engine = sqlalchemy.event.listen, sqlalchemy.engine.Engine
+        listen(engine, "begin", _on_begin)
+        listen(engine, "before_cursor_execute", on_statement)
+
+
+def _listen_to_sessions(orm: ModuleType) -> None:
+    def on_session_begin(session: Any, transaction: Any) -> None:
+        if transaction.parent is None:
+            _on_begin(session)
+
+    def on_session_connect(session: Any, _: object, connection: Any) -> None:
+        _note_use(session).connections.add(connection)
+        _note_use(connection).is_standalone &= connection is session.bind
+
     def on_session_use(session: Any, *_: object) -> None:
         _note_use(session)
 
-    listen = import_module("sqlalchemy.event").listen
-    engine = import_module("sqlalchemy.engine").Engine
-    session = import_module("sqlalchemy.orm").Session
-    listen(engine, "begin", on_begin)
-    listen(engine, "before_cursor_execute", on_statement)
-    listen(session, "after_transaction_create", on_session_begin)
-    listen(session, "after_begin", on_session_connect)
-    listen(session, "before_attach", on_session_use)
-    listen(session, "before_flush", on_session_use)
-    listen(session, "do_orm_execute", lambda state: on_session_use(state.session))
+    if _has_events():
+        listen, session = sys.modules["sqlalchemy.event"].listen, orm.Session
+        listen(session, "after_transaction_create", on_session_begin)
+        listen(session, "after_begin", on_session_connect)
+        listen(session, "before_attach", on_session_use)
+        listen(session, "before_flush", on_session_use)
+        listen(session, "do_orm_execute", lambda state: on_session_use(state.session))
+
+
+def _has_events() -> bool:
+    return bool(sys.modules["sqlalchemy"].__version__ >= "1.4")
 
 
 def _is_connection(target: object) -> bool:
     return isinstance(target, sys.modules["sqlalchemy.engine"].Connection)
 
 
-_listen()
+_hooks: Final = ImportHooks(
+    {"sqlalchemy": _listen_to_engines, "sqlalchemy.orm": _listen_to_sessions}
+)

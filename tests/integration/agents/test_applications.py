@@ -142,6 +142,12 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
             self.run_job(lambda held: run(held.tool, from_global), name="bound")
         self.run_job(lambda _: run(partial(tool, repeat=True), from_global), name="repeatable")
 
+    def test_server_that_retries_is_found_behind_a_lazy_import(self):
+        source = f"lazy from {__name__} import RETRYING_SERVER\ndef send(): RETRYING_SERVER.name"
+        exec(source, namespace := {})
+        with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
+            self.run_job(lambda _: tool(once_per=[])(namespace["send"])())
+
     def test_time_in_the_instructions_is_recorded(self):
         guide = run_block("docs/guides/tools.md", "Record a value that varies", tool=tool)
 

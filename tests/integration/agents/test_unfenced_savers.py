@@ -70,6 +70,21 @@ class UnfencedSaverTest(EffectTestCase):
         with self.assertNoLogs("concurrent.futures"):
             self.assert_pays("aB", catches_errors=False, max_concurrency=1)
 
+    def test_saved_node_cannot_hide_the_missing_outcome_of_a_tool_with_a_key(self):
+        def new_graph(held):
+            @held.tool(once_per=[], key="key", repeat=True)
+            def charge(key):
+                raise TimeoutError
+
+            def node(state):
+                with suppress(TimeoutError):
+                    charge()
+
+            return graph_of(node, checkpointer=self.saver)
+
+        self.assertRaisesRegex(RuntimeError, "charge", self.run_attempt, new_graph, {"text": ""})
+        self.assertRaisesRegex(RuntimeError, "unknown", self.run_attempt, new_graph, None)
+
     def test_node_that_catches_an_invalid_call_runs_again(self):
         def new_graph(held):
             def node(state):

@@ -266,6 +266,31 @@ sqlalchemy.event.listen = listen_slowly
         handler = "time.sleep(0.003)\n    if held.name == '0': import sqlalchemy.orm"
         self.assertEqual(self.run_worker("", handler), "[]\n")
 
+    def test_first_job_is_rolled_back_if_it_imports_sqlalchemy_itself(self):
+        program = """
+import functools, sys, leasekit
+lazy from sqlalchemy import create_engine, orm, text
+@functools.cache
+def connect():
+    engine = create_engine("sqlite://")
+    with engine.begin() as connection:
+        connection.execute(text("CREATE TABLE item (name)"))
+    return orm.Session(engine) if sys.argv[1] == "session" else engine.connect()
+def handler(held):
+    if held.name.endswith("plain"):
+        return print("sqlalchemy" in sys.modules)
+    connect().execute(text("INSERT INTO item VALUES (:name)"), {"name": held.name})
+    if held.name.endswith("fails"):
+        raise ValueError
+    print(*connect().scalars(text("SELECT name FROM item")))
+leasekit.add(*(f"{sys.argv[1]}/{name}" for name in ("plain", "fails", "next")))
+leasekit.work(handler, attempts=1)
+print(type(sys.modules["sqlalchemy"].__loader__).__name__)
+"""
+        for kind in "session", "connection":
+            _, output, errors = self.leases(kind, program=(sys.executable, "-c", program))
+            self.assertEqual(output.split(), ["False", f"{kind}/next", "SourceFileLoader"], errors)
+
     def test_release_without_the_events_is_left_alone(self):
         setup = """
 import sqlalchemy.orm
