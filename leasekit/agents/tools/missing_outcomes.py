@@ -21,8 +21,8 @@ from leasekit.records.events.exceptions import describe_exception
 NO_OUTCOME: Final = "step {!r} may have taken effect, but has no result, because it raised {}; {}"
 CALL_AGAIN: Final = "call it again or, if that error proves that it did not, list it in refusals"
 RESOLVE: Final = (
-    "a model has acted on that error, so look for the step's key at the receiver, and then use "
-    "`leases resolve` on it with --done or --again"
+    "a model has acted on that error, so a retry would only replay it; look for the step's key at "
+    "the receiver and cancel the job, or allow the call with `leases resolve --again`"
 )
 
 

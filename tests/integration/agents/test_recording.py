@@ -216,6 +216,44 @@ class RecordingTest(RecordingTestCase):
             outcomes = [self.attempt(handler, name=second) for _ in range(3)]
             self.assertEqual(outcomes, ["down", second, second])
 
+    def time_out_once(self, report, *, call_count=1):
+        """Return a handler whose tool with a key times out, and which tells its model."""
+        errors = [TimeoutError("no reply")]
+
+        @tool(once_per=[], key="key", repeat=True)
+        def charge(key):
+            if errors:
+                raise errors.pop()
+            return "charged"
+
+        def handler(held):
+            for _ in range(call_count):
+                try:
+                    return charge()
+                except TimeoutError as error:
+                    report(str(error))
+            return "Sorry"
+
+        return handler
+
+    def test_retry_learns_the_outcome_of_a_tool_with_a_key_unless_its_model_has_acted(self):
+        handler = self.time_out_once(self.report)
+        self.assertRaisesRegex(RuntimeError, "has no result", self.run_job, handler, name="idle")
+        self.assertEqual(self.run_job(handler, name="idle"), "charged")
+
+        handler = self.time_out_once(lambda text: self.pay(self.report(text)))
+        self.assertRaisesRegex(RuntimeError, "has no result", self.run_job, handler)
+        self.assertRaisesRegex(RuntimeError, "resolve --again", self.run_job, handler)
+        self.assertEqual(self.job().state, "given up")
+        resolve("job", "charge()", attempt=1, again=True)
+        self.assertRaisesRegex(GiveUp, "replay required", self.run_job, handler)
+        resolve("job", f'pay(what="{self.calls[0]}")', attempt=1, accept=True)
+        self.assertEqual(self.run_job(handler), "charged")
+
+    def test_replayed_error_of_a_tool_with_a_key_is_settled_by_its_later_result(self):
+        handler = self.time_out_once(self.report, call_count=2)
+        self.assertEqual([self.attempt(handler), self.run_job(handler)], ["charged"] * 2)
+
     def fail_primary_once(self, failure):
         def answer(request):
             is_down = request["model"] == "primary" and not failed

@@ -3,11 +3,15 @@
 python3 -m unittest tests.integration.postgres.test_replay_rule
 """
 
-from tests.holds.effects import test_replay_rule, test_replay_workers
+from tests.holds.effects import test_passed_refusals, test_replay_rule, test_replay_workers
 from tests.integration.support.backend import PostgresQueueTestCase, PostgresSchemaTestCase
 
 
 class PathTest(PostgresQueueTestCase, test_replay_rule.PathTest):
+    pass
+
+
+class PassedRefusalTest(PostgresQueueTestCase, test_passed_refusals.PassedRefusalTest):
     pass
 
 
