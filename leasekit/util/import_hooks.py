@@ -31,7 +31,7 @@ class ImportHooks:
                 if not self._is_installed:
                     sys.meta_path.insert(0, self)
                     self._is_installed = True
-        for name in self._pending.copy():
+        for name in self._pending:
             if sys.modules.get(name):
                 self._run_hook(name, import_module(name))  # which waits for another thread's import
 
@@ -39,7 +39,8 @@ class ImportHooks:
         with self._lock:
             if hook := self._pending.get(name):
                 hook(module)
-                del self._pending[name]  # only now, so that `activate` waits for the hook
+                # Only now, so that `activate` waits for the hook. It can be iterating.
+                self._pending = {key: each for key, each in self._pending.items() if key != name}
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None

@@ -28,10 +28,12 @@ class IsolatingWorker(Worker):
             self._end_turn()
             _workers.discard(self)
             if not _workers:
-                isolation.due_count = 0
+                isolation.due_count, isolation.patience_seconds = 0, 0.0
 
     def _start_jobs(self, executor: Executor) -> bool:
-        self._has_turn = isolation.due_count > 0 and _turn.acquire(blocking=False)
+        if isolation.due_count <= 0:
+            return super()._start_jobs(executor)
+        self._has_turn = _turn.acquire(blocking=False)
         has_more = super()._start_jobs(executor)
         self._end_turn()
         return has_more
@@ -42,6 +44,8 @@ class IsolatingWorker(Worker):
             _turn.release()
 
     def _count_free_slots(self) -> int:
+        if not isolation.patience_seconds:  # there has been no suspect
+            return super()._count_free_slots()
         count = super()._count_free_slots()
         if isolation.due_count > 0:
             # A claim would pass over the suspects whose ends its transaction records.
@@ -59,8 +63,6 @@ class IsolatingWorker(Worker):
 
 def _is_any_left_alone() -> bool:
     """Return whether the process has an attempt beside which no other may start yet."""
-    if not (isolation.due_count > 0 or isolation.isolated):
-        return False
     started_after = time.monotonic() - isolation.patience_seconds
     running = (attempt.calls for worker in _workers.copy() for attempt in worker._running.copy())
     return any(

@@ -43,7 +43,7 @@ class Transactions:
 
     def end(self, *, has_failed: bool) -> None:
         """Roll back after a failure."""
-        for target in list(self.targets or ()) if has_failed else ():
+        for target in list(self.targets) if has_failed and self.targets else ():
             with suppress_errors(Exception):  # its connection is broken
                 if target.in_transaction() and self._may_roll_back(target):
                     target.rollback()

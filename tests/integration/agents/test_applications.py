@@ -5,7 +5,8 @@ import sys
 import threading
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
+from unittest import mock
 
 import agents
 import httpx2
@@ -143,8 +144,10 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         self.run_job(lambda _: run(partial(tool, repeat=True), from_global), name="repeatable")
 
     def test_server_that_retries_is_found_behind_a_lazy_import(self):
-        source = f"lazy from {__name__} import RETRYING_SERVER\ndef send(): RETRYING_SERVER.name"
+        source = "lazy from servers import server\ndef send(): server.name"
         exec(source, namespace := {})
+        self.enterContext(mock.patch.dict(sys.modules, servers=ModuleType("servers")))
+        sys.modules["servers"].server = RETRYING_SERVER
         with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
             self.run_job(lambda _: tool(once_per=[])(namespace["send"])())
 

@@ -216,7 +216,7 @@ class RecordingTest(RecordingTestCase):
             outcomes = [self.attempt(handler, name=second) for _ in range(3)]
             self.assertEqual(outcomes, ["down", second, second])
 
-    def time_out_once(self, report, *, call_count=1):
+    def time_out_once(self, report):
         """Return a handler whose tool with a key times out, and which tells its model."""
         errors = [TimeoutError("no reply")]
 
@@ -227,11 +227,10 @@ class RecordingTest(RecordingTestCase):
             return "charged"
 
         def handler(held):
-            for _ in range(call_count):
-                try:
-                    return charge()
-                except TimeoutError as error:
-                    report(str(error))
+            try:
+                return charge()
+            except TimeoutError as error:
+                report(str(error))
             return "Sorry"
 
         return handler
@@ -251,8 +250,11 @@ class RecordingTest(RecordingTestCase):
         self.assertEqual(self.run_job(handler), "charged")
 
     def test_replayed_error_of_a_tool_with_a_key_is_settled_by_its_later_result(self):
-        handler = self.time_out_once(self.report, call_count=2)
-        self.assertEqual([self.attempt(handler), self.run_job(handler)], ["charged"] * 2)
+        def handler(held):
+            return [charge(held), held.effect("again", lambda key: charge(held))]
+
+        charge = self.time_out_once(self.report)
+        self.assertEqual([self.attempt(handler), self.run_job(handler)], [["Sorry", "charged"]] * 2)
 
     def fail_primary_once(self, failure):
         def answer(request):
