@@ -32,7 +32,7 @@ class ImportHooks:
                     sys.meta_path.insert(0, self)
                     self._is_installed = True
         for name in self._pending:
-            if sys.modules.get(name):
+            if name in sys.modules and sys.modules[name] is not None:
                 self._run_hook(name, import_module(name))  # which waits for another thread's import
 
     def _run_hook(self, name: str, module: ModuleType) -> None:

@@ -35,9 +35,10 @@ class _Transaction:
 class Transactions:
     """The sessions and connections that the attempt in the creator's context has used."""
 
+    targets: WeakSet[Any] | None = None  # until it uses any
+
     def __init__(self) -> None:
         self.thread_id: int | None = threading.get_ident()  # None once the attempt has ended
-        self.targets: WeakSet[Any] | None = None  # until it uses any
         _hooks.activate()
         _current.set(self)
 
