@@ -5,7 +5,8 @@ import sys
 import threading
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
+from unittest import mock
 
 import agents
 import httpx2
@@ -141,6 +142,14 @@ class OpenAiAgentsApplicationTest(ApplicationTestCase):
         with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
             self.run_job(lambda held: run(held.tool, from_global), name="bound")
         self.run_job(lambda _: run(partial(tool, repeat=True), from_global), name="repeatable")
+
+    def test_server_that_retries_is_found_behind_a_lazy_import(self):
+        source = "lazy from servers import server\ndef send(): server.name"
+        exec(source, namespace := {})
+        self.enterContext(mock.patch.dict(sys.modules, servers=ModuleType("servers")))
+        sys.modules["servers"].server = RETRYING_SERVER
+        with self.assertRaisesRegex(TypeError, "max_retry_attempts"):
+            self.run_job(lambda _: tool(once_per=[])(namespace["send"])())
 
     def test_time_in_the_instructions_is_recorded(self):
         guide = run_block("docs/guides/tools.md", "Record a value that varies", tool=tool)
