@@ -164,8 +164,7 @@ def record_once(connection: object, held: Held, step: str, *, skip_repeats: bool
     and after `retry`, and changes after `forget`.
 
     The first call of a hold creates the queue's tables in the lease database if
-    necessary. The exceptions of `fence` can also occur. Each ends the transaction as it does there,
-    except the one for a step that was already used.
+    necessary. An exception ends the transaction as in `fence`, whose exceptions can also occur.
 
     Args:
         connection: The connection or session that was given to `fence`.
@@ -180,8 +179,9 @@ def record_once(connection: object, held: Held, step: str, *, skip_repeats: bool
 
     Raises:
         ValueError: The step was already used in this attempt, the transaction is not fenced, or
-            the hold does not have `once=True`. After a rollback, the work can start again. If it
-            repeats a step but never reaches one that was rolled back, it fails when it ends.
+            the hold does not have `once=True`. A repeated step fails the work even if this is
+            caught. After a rollback, the work can start again, and fails when it ends only if it
+            has never reached a step that was rolled back.
         GiveUp: The step is new, and this attempt has skipped an earlier one's; see
             `Held.require_replay`.
     """

@@ -6,6 +6,7 @@ library's own connections may be waiting for that lock.
 """
 
 import os
+import threading
 from contextlib import suppress
 from typing import Final
 
@@ -60,8 +61,11 @@ async def confirm_by_reading(adapter: Adapter, gate: WriteGate) -> None:
 
 def note_lock(gate: WriteGate, ending: Ending, watch: TransactionWatch) -> None:
     """Tell the rest of this process who has the write lock, until the transaction ends."""
+    thread_id = threading.get_ident()
 
     def is_open() -> bool:
+        if threading.get_ident() != thread_id:  # which must not wait for the connection's mutex
+            return ending.is_open
         with suppress_errors(Exception):  # its connection is closed
             return ending.is_open and watch.may_be_open()
         return False

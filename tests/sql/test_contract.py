@@ -176,7 +176,7 @@ class ContractTest(AddContract, SqlTestCase):
         self.assertNotIn("discarded", self.items())
 
     def test_step_cannot_be_used_twice_in_a_transaction(self):
-        with self.hold(once=True) as held:
+        with self.failing_hold() as held:
             self.assert_repeated_step_is_refused(held)
             self.assert_repeated_step_is_refused(held, lambda: self.app.call("fence", held))
             self.assertIs(self.app.write_once(held, "step"), True)

@@ -2,17 +2,26 @@
 
 import signal
 import sqlite3
+import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from itertools import chain, count
 
 from leasekit import add, sql
 from leasekit.records.events.logger import warn_once
-from tests.sql.support import SqlTestCase
+from tests.project.documentation import requires_leasekit_sql
+from tests.sql.support import Application, SqlTestCase
+from tests.support.commands import CommandTest
 from tests.support.slow import slow
 
 CLOSED = "closed without a commit"
 CAUGHT = "an error was caught inside it"
 SPLIT = "a retry would skip the step, so finish it by hand"
+DEFERRED_KEY = """
+PRAGMA foreign_keys = ON;
+CREATE TABLE parent (id PRIMARY KEY);
+CREATE TABLE child (id REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+"""
 
 
 class EndingTestCase(SqlTestCase):
@@ -258,6 +267,21 @@ class SQLiteTest(EndingTestCase):
             self.app.connection.executemany("INSERT INTO item VALUES (?)", rows)
         self.assertEqual(self.items(), [])
 
+    def test_caught_failure_of_a_commit_leaves_the_transaction_open(self):
+        connection = self.connect_sqlite(self.app_file, check_same_thread=True)
+        connection.executescript(DEFERRED_KEY)
+        with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+            begin_step(Application(connection), held)
+            connection.execute("INSERT INTO child VALUES (1)")
+            self.assertRaises(sqlite3.IntegrityError, connection.commit)
+
+    def test_open_transaction_of_another_thread_fails_the_work(self):
+        with ThreadPoolExecutor(1) as thread:
+            connection = thread.submit(sqlite3.connect, self.app_file).result()
+            with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+                thread.submit(sql.fence, connection, held).result()
+            thread.submit(connection.close)
+
     def test_rollback_by_a_conflict_clause_ends_the_fence(self):
         self.app.execute("CREATE TABLE once (value UNIQUE ON CONFLICT ROLLBACK)")
         with self.hold(once=True) as held:
@@ -267,3 +291,48 @@ class SQLiteTest(EndingTestCase):
             with self.app.begin():
                 self.app.insert("log")
                 self.assertRaisesRegex(ValueError, "fence", self.app.call, "record_once", held, "b")
+
+
+# Jobs take turns on one connection, and a hold's threads each have their own.
+THREADS = """
+import sqlite3, sys, threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, nullcontext
+from leasekit import add, hold, sql, work
+
+def write(connection, held, number):
+    with connection if number % 2 else nullcontext():
+        sql.fence(connection, held)
+        sql.record_once(connection, held, str(number))
+        connection.executemany("INSERT INTO item VALUES (?)", zip(range(50)))
+    connection.commit()
+
+def handler(held):
+    with lock:
+        write(shared, held, int(held.name))
+
+def write_alone(number):
+    with closing(sqlite3.connect(":memory:")) as connection:
+        sql.create_tables(connection)
+        connection.execute("CREATE TABLE item (value)")
+        for step in range(10 * number, 10 * number + 10):
+            write(connection, held, step)
+
+sys.setswitchinterval(1e-5)
+lock, shared = threading.Lock(), sqlite3.connect(":memory:", check_same_thread=False)
+sql.create_tables(shared)
+shared.execute("CREATE TABLE item (value)")
+add(*map(str, range(200)), db="jobs.db")
+print(work(handler, db="jobs.db", concurrency=4, attempts=1))
+shared.close()
+with hold("threads", db="jobs.db", once=True) as held, ThreadPoolExecutor(4) as pool:
+    held.allow_skipping()
+    list(pool.map(write_alone, range(12)))
+"""
+
+
+@slow
+@requires_leasekit_sql
+class ThreadTest(CommandTest):
+    def test_callback_deadlocks_no_thread(self):
+        self.assertEqual(self.leases(program=(sys.executable, "-c", THREADS)), (0, "[]\n", ""))

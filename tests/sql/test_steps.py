@@ -93,14 +93,14 @@ class StepTest(SqlTestCase):
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1), ("done", 1)])
         self.assertIn("skip_repeats=True", self.jobs("reason")[0][0])
 
-    def test_caught_refusal_of_a_step_does_not_discard_the_others(self):
-        with self.hold(once=True) as held, self.app.begin():
+    def test_step_that_is_used_twice_fails_the_work_even_if_that_is_caught(self):
+        with self.assertRaisesRegex(ValueError, "already used"), self.hold(once=True) as held:
             self.app.call("fence", held)
             for step in "aba":
                 with suppress(ValueError):
                     if self.app.call("record_once", held, step):
                         self.app.insert(step)
-        self.assertEqual(self.items(), ["a", "b"])
+        self.assertEqual(self.items(), [])
 
     def test_asynchronous_step_is_not_blamed_for_the_write_of_another_task(self):
         async def read(key):
