@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Sequence
+from importlib import import_module
 from typing import Final
 
 from leasekit.cli.display.messages import print_message
@@ -27,6 +28,13 @@ from leasekit.records.events.model import NO_RESULT_DETAIL, NewEvent
 from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.suspension import stop_deferring
 lazy from leasekit.cli.task_import import import_tasks
+
+# A job would import these lazily, by when a deploy can have deleted them.
+JOB_MODULES: Final = (
+    "leasekit.cli.process.command_rule",
+    "leasekit.holds.files.publish",
+    "leasekit.holds.files.swap",
+)
 
 DEFAULT_ATTEMPTS: Final = 5
 USAGE: Final = """\
@@ -132,6 +140,8 @@ def _run_commands(options: WorkOptions) -> Worker:
         log_dir = None if options.log_dir is None else prepare_directory(options.log_dir)
     except OSError as error:
         raise log_dir_error(error) from None
+    for module in JOB_MODULES:
+        import_module(module)
     worker = Worker(settings, _StderrReporter(options))
     with Signals(settings.grace_seconds) as signals, watchdog:
         signals.defer()  # for the whole run, so that no signal interrupts a transaction
