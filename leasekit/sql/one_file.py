@@ -7,7 +7,8 @@ library's own connections may be waiting for that lock.
 
 import os
 import threading
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from leasekit.backends.base import Backend, Parameters
@@ -73,6 +74,19 @@ def note_lock(gate: WriteGate, ending: Ending, watch: TransactionWatch) -> None:
     lock = OwnLock(gate.session.backend, gate, is_open)
     ending.hooks.callback(lock.remove)
     lock.add()
+
+
+@asynccontextmanager
+async def taking_lock(adapter: Adapter, gate: WriteGate) -> AsyncIterator[None]:
+    """Cover an asynchronous `fence`, which gets the lock long before it can call `note_lock`."""
+    backend = gate.session.backend
+    lock = OwnLock(backend, gate, lambda: True)
+    try:
+        if is_lease_file(await find_sqlite_file(adapter), backend):
+            lock.add()
+        yield
+    finally:
+        lock.remove()
 
 
 async def prepare_enclosing_holds(adapter: Adapter) -> None:

@@ -29,6 +29,7 @@ class UsedSteps:
     _recent: set[StepKey] = field(default_factory=set)  # since the work could have started again
     _uncommitted: set[StepKey] = field(default_factory=set)  # inserted since the latest `fence`
     _undone: set[StepKey] = field(default_factory=set)  # rolled back, and not reached again
+    _retried: set[StepKey] = field(default_factory=set)  # rolled back, and reached again
     _suspect: str | None = None  # repeated since then
 
     def has_seen(self, key: StepKey) -> bool:
@@ -42,6 +43,7 @@ class UsedSteps:
     def add(self, key: StepKey, *, is_new: bool) -> None:
         """Note a step, and whether it was inserted."""
         if key in self._undone:
+            self._retried |= self._undone
             self._undone.clear()
             self._suspect = None
         self._all.add(key)
@@ -63,7 +65,7 @@ class UsedSteps:
         """Note how the previous transaction has ended."""
         if has_rolled_back:
             self.allow_restart()
-            self._undone |= self._uncommitted
+            self._undone |= self._uncommitted - self._retried
         self._uncommitted = set()
 
     def check(self) -> ValueError | None:

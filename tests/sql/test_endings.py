@@ -1,22 +1,20 @@
 """How a fenced transaction ends. `tests.integration.drivers` repeats the contract."""
 
-import signal
 import sqlite3
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
-from itertools import chain, count
+from contextlib import closing
+from unittest import mock
 
 from leasekit import add, sql
 from leasekit.records.events.logger import warn_once
+from leasekit.sql.hooks import for_sqlite3
 from tests.project.documentation import requires_leasekit_sql
-from tests.sql.support import Application, SqlTestCase
+from tests.sql.ending_contract import CLOSED, SPLIT, EndingContract, EndingTestCase, begin_step
+from tests.sql.support import Application
 from tests.support.commands import CommandTest
 from tests.support.slow import slow
 
-CLOSED = "closed without a commit"
-CAUGHT = "an error was caught inside it"
-SPLIT = "a retry would skip the step, so finish it by hand"
 DEFERRED_KEY = """
 PRAGMA foreign_keys = ON;
 CREATE TABLE parent (id PRIMARY KEY);
@@ -24,149 +22,15 @@ CREATE TABLE child (id REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
 """
 
 
-class EndingTestCase(SqlTestCase):
-    def setUp(self):
-        super().setUp()
-        self.names = (f"job{number}" for number in count())
-
-    def assert_fails(self, message, program):
-        """Run a program on a new connection, in a hold that must fail."""
-        with self.subTest(program.__name__), self.assertRaisesRegex(RuntimeError, message):
-            self.run_program(program)
-
-    def run_program(self, program):
-        app = self.connect()
-        try:
-            with self.hold(next(self.names), once=True) as held:
-                program(app, held)
-        finally:
-            app.end("close")
-
-    def assert_succeed(self, *programs):
-        for program in programs:
-            with self.subTest(program.__name__):
-                self.run_program(program)
+def interrupt(*_):
+    raise KeyboardInterrupt
 
 
-def begin_step(app, held, step="step"):
-    app.call("fence", held)
-    app.call("record_once", held, step)
-    app.insert(step)
+class DefaultModeTest(EndingContract, EndingTestCase):
+    pass
 
 
-def fail_a_statement(app):
-    with suppress(Exception):
-        app.execute("SELECT 1 FROM missing")
-
-
-class EndingContract(EndingTestCase):
-    """For connections that begin their transactions by themselves."""
-
-    def test_writes_that_are_closed_without_a_commit_fail_the_work(self):
-        def step(app, held):
-            app.call("fence", held)
-            app.call("record_once", held, "step")
-            app.end("close")
-
-        def plain_write(app, held):
-            app.call("fence", held)
-            app.insert("lost")
-            app.end("close")
-
-        def inside_except(app, held):
-            try:
-                raise KeyError
-            except KeyError:
-                plain_write(app, held)
-
-        for program in step, plain_write, inside_except:
-            self.assert_fails(CLOSED, program)
-        self.assertEqual(self.items(), [])
-
-    def test_close_that_loses_nothing_or_has_a_cause_is_accepted(self):
-        def reads(app, held):
-            app.call("fence", held)
-            app.execute("SELECT * FROM item")
-            app.end("close")
-
-        def rolls_back(app, held):
-            begin_step(app, held)
-            app.end("rollback")
-            app.end("close")
-
-        def raises(app, held):
-            with suppress(KeyError):
-                try:
-                    begin_step(app, held)
-                    raise KeyError
-                finally:
-                    app.end("close")
-
-        self.assert_succeed(reads, rolls_back, raises)
-
-    def test_unfenced_write_after_an_early_commit_gives_the_job_up(self):
-        def handler(held):
-            begin_step(self.app, held)
-            self.app.end("commit")
-            self.app.insert("second half")
-            self.app.end("rollback")
-            raise ConnectionError
-
-        add("job")
-        self.work(handler)
-        ((state, attempts, reason),) = self.jobs("state, attempts, reason")
-        self.assertEqual((state, attempts), ("given up", 1))
-        self.assertIn(SPLIT, reason)
-
-    def test_other_sequels_of_a_commit_are_accepted(self):
-        def logs_after_its_block(app, held):
-            with app.begin():
-                begin_step(app, held)
-            with app.begin():
-                app.insert("log")
-
-        def logs_after_its_own_context_manager(app, held):
-            @contextmanager
-            def transaction():
-                yield
-                app.end("commit")
-
-            with transaction():
-                begin_step(app, held)
-            with transaction():
-                app.insert("log")
-
-        def reads_and_fences_again(app, held):
-            for step in "ab":
-                begin_step(app, held, step)
-                app.end("commit")
-                app.execute("SELECT * FROM item")
-            app.end("close")
-
-        def has_no_step(app, held):
-            app.call("fence", held)
-            app.end("commit")
-            app.insert("log")
-            app.end("commit")
-
-        self.assert_succeed(
-            logs_after_its_block,
-            logs_after_its_own_context_manager,
-            reads_and_fences_again,
-            has_no_step,
-        )
-
-    def test_record_once_is_refused_in_a_later_transaction(self):
-        with self.hold(once=True) as held:
-            self.app.call("fence", held)
-            self.app.end("commit")
-            self.app.insert("begins a transaction")
-            with self.assertRaisesRegex(ValueError, "must follow a call of fence"):
-                self.app.call("record_once", held, "step")
-        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
-
-
-class AutocommitOffTest(EndingContract):
+class AutocommitOffTest(DefaultModeTest):
     def connect(self):
         return super().connect(autocommit=False)
 
@@ -185,7 +49,14 @@ class SQLiteTest(EndingTestCase):
                     app.insert("first half")
                 app.insert("second half")
 
-        for program in script, nested_block:
+        def cached_statements(app, held):
+            for _ in range(2):
+                begin_step(app, held, str(_))
+                app.insert("row")
+                app.execute("COMMIT")
+            app.insert("row")
+
+        for program in script, nested_block, cached_statements:
             self.assert_fails(SPLIT, program)
 
     def test_savepoints_end_only_a_transaction_that_they_have_begun(self):
@@ -242,29 +113,35 @@ class SQLiteTest(EndingTestCase):
                 begin_step(self.app, inner)
                 self.app.end("close")
 
-    def test_callback_of_the_user_is_kept_and_reported(self):
+    def test_authorizer_of_the_user_is_kept(self):
+        def hide_values(action, table, *_):
+            return sqlite3.SQLITE_IGNORE if action == sqlite3.SQLITE_READ and table == "item" else 0
+
+        connection = self.app.connection
+        connection.set_authorizer(hide_values)
+        with self.assertRaisesRegex(RuntimeError, CLOSED), self.hold(once=True) as held:
+            with self.app.begin():
+                begin_step(self.app, held)
+                results = connection.execute("SELECT value FROM item").fetchall()
+            results += connection.execute("SELECT value FROM item").fetchall()
+            begin_step(self.app, held, "lost")
+            self.app.end("close")
+        self.assertEqual(results, [(None,), (None,)])
+
+    def test_authorizer_that_is_set_in_the_transaction_is_reported(self):
         warn_once.cache_clear()
-        statements = []
         with self.assertLogs("leasekit", "WARNING") as logs, self.hold(once=True) as held:
             with self.app.begin():
                 self.app.call("fence", held)
-                self.app.connection.set_trace_callback(statements.append)
+                self.app.connection.set_authorizer(None)
                 self.assertIs(self.app.call("record_once", held, "step"), True)
-        self.app.execute("SELECT 1")
-        self.assertEqual(statements[-1], "SELECT 1")
-        self.assertIn("set_trace_callback", logs.output[0])
+        self.assertIn("set_authorizer", logs.output[0])
 
-    @slow
-    def test_signal_is_not_lost_among_the_rows_of_a_bulk_insert(self):
-        def interrupt(*_):
-            raise InterruptedError
-
-        self.addCleanup(signal.signal, signal.SIGVTALRM, signal.signal(signal.SIGVTALRM, interrupt))
-        rows = chain(zip(range(100_000)), ([0] for _ in "a"))  # only the last runs Python code
-        with self.hold(once=True) as held, self.assertRaises(InterruptedError), self.app.begin():
+    def test_interrupt_in_the_callback_reaches_the_caller(self):
+        with self.hold(once=True) as held, self.assertRaises(KeyboardInterrupt), self.app.begin():
             self.app.call("fence", held)
-            signal.setitimer(signal.ITIMER_VIRTUAL, 0.02)
-            self.app.connection.executemany("INSERT INTO item VALUES (?)", rows)
+            with mock.patch.object(for_sqlite3._Hooks, "_note_write", interrupt):
+                self.app.insert("discarded")
         self.assertEqual(self.items(), [])
 
     def test_caught_failure_of_a_commit_leaves_the_transaction_open(self):

@@ -5,6 +5,7 @@ import sqlite3
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from unittest import mock
 
@@ -102,6 +103,20 @@ class OneFileTest(SqlTestCase):
         ((state, attempts, reason),) = self.jobs("state, attempts, reason")
         self.assertEqual((state, attempts, calls), ("given up", 1, []))
         self.assertRegex(reason, WOULD_WAIT)
+
+    @slow
+    def test_effect_on_an_older_thread_stops_waiting_for_its_own_job(self):
+        def handler(held):
+            with ThreadPoolExecutor(1) as thread, self.app.begin():
+                self.app.call("fence", held)
+                thread.submit(held.effect, "mail", calls.append).result()
+
+        calls = []
+        add("job")
+        self.enterContext(mock.patch("leasekit.holds.effects.step_call.OWN_LOCK_SECONDS", 0))
+        self.enterContext(mock.patch("leasekit.holds.effects.protocol.BUSY_TIMEOUT_SECONDS", 0))
+        self.assertEqual((self.work(handler, ttl=0.2), calls), (["job"], []))
+        self.assertRegex(self.jobs("reason")[0][0], WOULD_WAIT)
 
     def test_coroutine_is_refused_only_inside_the_transaction(self):
         async def main():

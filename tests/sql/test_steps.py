@@ -88,7 +88,7 @@ class StepTest(SqlTestCase):
 
     def test_step_that_is_used_twice_around_a_rollback_gives_its_job_up(self):
         add("twice", payload=["a", "bad", "a"])
-        add("restarts", payload=["a", "bad", "a", "bad", "b"])
+        add("restarts", payload=["a", "bad", "b", "a", "bad", "b"])
         self.work(lambda held: self.import_rows(held, held.payload))
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1), ("done", 1)])
         self.assertIn("skip_repeats=True", self.jobs("reason")[0][0])

@@ -19,6 +19,10 @@ WOULD_WAIT: Final = (
     "{!r}; make an effect or any other call before or after that transaction, and add a job with "
     "leasekit.sql.add(connection, ...) or using(connection=...)"
 )
+BLOCKS_LOOP: Final = (
+    "this synchronous call would block the event loop, on which another task has a fenced "
+    "transaction with the write lock of {!r}; await the call's asynchronous form"
+)
 
 
 class OwnLock:
@@ -50,10 +54,13 @@ class OwnLock:
 
     def is_callers(self, *, is_async: bool) -> bool:
         """Return whether the transaction cannot end before the current call has."""
-        if _latest.get() is self._token:
-            return True
-        is_other_task = is_async and current_task() is not self._task
-        return self._thread_id == threading.get_ident() and not is_other_task
+        is_on_its_thread = self._thread_id == threading.get_ident()
+        return self.encloses_caller() or (is_on_its_thread and not is_async)
+
+    def encloses_caller(self) -> bool:
+        """Return whether the current code was called or started inside the transaction."""
+        caller = threading.get_ident(), current_task()
+        return _latest.get() is self._token or caller == (self._thread_id, self._task)
 
 
 own_locks: Final = set[OwnLock]()
@@ -76,5 +83,12 @@ def has_own_lock(backend: Backend, *, is_async: bool = False) -> bool:
 
 def refuse_own_lock(backend: Backend, *, is_async: bool = False) -> None:
     """Raise RuntimeError if the caller is inside such a transaction."""
-    if has_own_lock(backend, is_async=is_async):
-        raise mark_final(RuntimeError(WOULD_WAIT.format(backend.address)))
+    if (lock := find_own_lock(backend)) and lock.is_callers(is_async=is_async):
+        if lock.encloses_caller():
+            raise would_wait_error(backend)
+        raise RuntimeError(BLOCKS_LOOP.format(backend.address))
+
+
+def would_wait_error(backend: Backend) -> RuntimeError:
+    """Return the error for a call that its own work's transaction blocks."""
+    return mark_final(RuntimeError(WOULD_WAIT.format(backend.address)))

@@ -1,14 +1,20 @@
 """What the calls of effects, tools and models share: a holder, a step and a place in the work."""
 
+import math
 import time
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any
+from typing import Any, Final
 lazy import asyncio
 
 from leasekit.backends.base import Session
-from leasekit.backends.sqlite.own_lock import own_locks, refuse_own_lock
+from leasekit.backends.sqlite.own_lock import (
+    find_own_lock,
+    own_locks,
+    refuse_own_lock,
+    would_wait_error,
+)
 from leasekit.holds.calls import ActiveCall, ticks
 from leasekit.holds.effects import protocol
 from leasekit.holds.effects.call_site import caller_of
@@ -18,6 +24,8 @@ from leasekit.records.jobs.operations import read_scope
 from leasekit.records.steps.model import Call
 from leasekit.records.steps.stored_format import Arguments, digest
 from leases import LeaseLost
+
+OWN_LOCK_SECONDS: Final = 30.0
 
 
 class StepCall(ActiveCall):
@@ -35,6 +43,7 @@ class StepCall(ActiveCall):
     """
 
     has_refused = has_unplaced_acts = False
+    _blocked_since = math.inf  # by a fenced transaction of the same work
 
     def __init__(
         self, gate: WriteGate, source: str, step: str, *, may_repeat: bool, is_async: bool
@@ -88,11 +97,22 @@ class StepCall(ActiveCall):
 
     def _refuse_own_lock(self) -> None:
         """Decide the work, or a framework could pass the refusal to its model and go on."""
+        backend = self.gate.session.backend
         try:
-            refuse_own_lock(self.gate.session.backend, is_async=self._is_async)
+            refuse_own_lock(backend, is_async=self._is_async)
         except RuntimeError as error:
             self.decide(error)
             raise
+        # On a thread or a task that is older than the transaction, the call may be only parallel.
+        if (lock := find_own_lock(backend)) and lock.holder is self.gate:
+            self._blocked_since = min(self._blocked_since, time.monotonic())
+            if self._is_blocked_by_own_work():
+                self.decide(would_wait_error(backend))
+        else:
+            self._blocked_since = math.inf
+
+    def _is_blocked_by_own_work(self) -> bool:
+        return time.monotonic() - self._blocked_since >= OWN_LOCK_SECONDS
 
     async def sleep(self, seconds: float) -> None:
         """Sleep, on the event loop if the caller has one."""
@@ -106,5 +126,5 @@ class StepCall(ActiveCall):
         return self.gate.database_waits.waiting()
 
     def is_stopping(self) -> bool:
-        """Return whether `held.lost` is set."""
-        return self.gate.stop.lost.is_set()
+        """Return whether `held.lost` is set, or the work is probably waiting for itself."""
+        return self.gate.stop.lost.is_set() or self._is_blocked_by_own_work()

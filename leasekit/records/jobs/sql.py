@@ -70,6 +70,7 @@ GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
 """
 IS_LATEST_ATTEMPT: Final = "SELECT 1 FROM leases_queue WHERE name = {name} AND epoch = {epoch}"
+HAS_FENCE_TABLE: Final = "SELECT 1 FROM sqlite_master WHERE name = 'leases_fence'"
 HAS_JOB_IN_QUEUE: Final = "SELECT 1 FROM leases_queue WHERE queue = {queue} LIMIT 1"
 GET_INPUT: Final = "SELECT queue, payload FROM leases_queue WHERE name = {name}"
 RESULT_COLUMNS: Final = """

@@ -1,4 +1,4 @@
-"""The hooks for SQLAlchemy 2. Its events do not tell `close` from `rollback`, so some are wrappers.
+"""The hooks for SQLAlchemy 2. A session reports too little in its events, so some are wrappers.
 
 With asyncio, they run in a greenlet, which has neither the caller's frames nor its exception.
 """
@@ -7,16 +7,18 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from types import FrameType
-from typing import Any
+from typing import Any, Final
 lazy import asyncio
 
-from sqlalchemy import Connection, event
+from sqlalchemy import Connection, Transaction, event
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import Session
 
 from leasekit.records.events.exceptions import walk_exceptions
 from leasekit.sql.endings import Ending
 from leasekit.sql.hooks.base import has_failed, has_row, watch_writes, wrap
+
+INNER_MODULES: Final = "sqlalchemy", "leasekit.sql.hooks"
 
 
 class SQLAlchemyHooks:
@@ -43,11 +45,12 @@ class SQLAlchemyHooks:
         self._driver = connection.connection.driver_connection
         self._is_async = connection.dialect.is_async
         self._would_lose_writes = watch_writes(ending, self._dbapi, self._driver)
-        self._is_closing = self._has_unflushed = self._has_rolled_back = False
+        self._has_unflushed = self._has_rolled_back = False
         self._listen(connection, "commit", self._note_commit)
         self._listen(connection, "rollback", self._note_rollback)
-        wrap(ending, connection, "close", self._close_connection)
-        if self._session:
+        if not self._session:
+            wrap(ending, connection, "close", self._close_connection)
+        else:
             wrap(ending, self._session, "close", self._close_session)
             wrap(ending, self._session, "rollback", self._roll_back_session)
             wrap(ending, transaction, "commit", self._commit_session)
@@ -71,6 +74,9 @@ class SQLAlchemyHooks:
         if has_failed(self._driver) or (is_asyncpg and not has_row(self._dbapi, "SELECT 1")):
             ending.note_failed_commit()
             return
+        if _is_called_by(Transaction.__exit__):  # which a session's transaction inherits too
+            ending.stop()
+            return
         ending.note_commit(_find_awaiting_frame() if self._is_async else None)
         if ending.suspect_step:
             self._watch_statements(self._connection)
@@ -79,7 +85,7 @@ class SQLAlchemyHooks:
 
     def _note_rollback(self, _: Connection) -> None:
         ending = self._ending
-        if ending.is_open and self._is_closing:
+        if ending.is_open and _is_called_by(Transaction.close):
             error = self._find_exception()
             ending.note_close(error, lambda: self._has_unflushed or self._would_lose_writes())
         elif ending.is_open and ending.is_new(sys.exception()) and self._is_in_session():
@@ -90,20 +96,9 @@ class SQLAlchemyHooks:
 
     @contextmanager
     def _close_connection(self) -> Iterator[None]:
-        """A session closes its connection after each commit, and goes on with another."""
-        with self._closing():
-            yield
-        if not self._session:
-            self._check_refusal()
-            self._stop()
-
-    @contextmanager
-    def _closing(self) -> Iterator[None]:
-        was_closing, self._is_closing = self._is_closing, True
-        try:
-            yield
-        finally:
-            self._is_closing = was_closing
+        yield
+        self._check_refusal()
+        self._stop()
 
     def _stop(self) -> None:
         self._ending.stop()
@@ -146,8 +141,7 @@ class SQLAlchemyHooks:
     def _close_transaction(self, *_: object) -> Iterator[None]:
         if self._has_rolled_back:
             self._note_failed_flush(self._find_exception())
-        with self._closing():
-            yield
+        yield
 
     def _is_in_session(self) -> bool:
         return self._session is not None and self._session.get_transaction() is self._transaction
@@ -191,6 +185,16 @@ class SQLAlchemyHooks:
             return sys.exception()
         error: BaseException | None = self._dbapi.run_async(_find_awaiting_exception)
         return sys.exception() or error
+
+
+def _is_called_by(method: Callable[..., object]) -> bool:
+    """Return whether SQLAlchemy has sent the current event from inside one of its methods."""
+    frame = sys._getframe(2)  # skips the listener
+    while frame.f_code is not method.__code__:
+        if not (frame.f_back and frame.f_globals.get("__name__", "").startswith(INNER_MODULES)):
+            return False
+        frame = frame.f_back
+    return True
 
 
 def _remove_listener(source: object, name: str, listener: Callable[..., None]) -> None:

@@ -1,48 +1,51 @@
-"""The hooks for `sqlite3`, which has only one: a callback that gets each statement.
+"""The hooks for `sqlite3`, whose authorizer shows the writes and the end of a transaction.
 
-That callback is a regular expression's `sub`, which calls Python code only for a match. `sqlite3`
-ignores a callback's exception, so Python code for each row of `executemany` would lose a Ctrl-C.
-
-The callback waits for the GIL while it has the connection's mutex, and most methods of a connection
+A callback waits for the GIL while it has the connection's mutex, and most methods of a connection
 wait for that mutex while they have the GIL. This module therefore calls none while another thread
 can be running a statement.
 """
 
-import re
 import sqlite3
 import sys
 import threading
-import weakref
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from leasekit.records.events.logger import warn_once
 from leasekit.sql.adapters.base import TransactionWatch
-from leasekit.sql.endings import COMMENTS, FENCE, WRITE_VERB, Ending
+from leasekit.sql.endings import Ending
+from leasekit.sql.hooks.authorizer import Authorizer
 from leasekit.util.threads import start_with_signals_blocked
 
-_BOUNDARY: Final = r"""(?P<verb>BEGIN|COMMIT|END|ROLLBACK(?!\s+(?:TRANSACTION\s+)?TO\b)
-    |SAVEPOINT|RELEASE)\b\s*(?:SAVEPOINT\s+)?["'`\[]?(?P<savepoint>\w*)"""
-# What matters in a transaction that has written, and what matters in any other.
-BOUNDARY: Final = re.compile(rf"(?isx)\A(?![IUD]){COMMENTS}{_BOUNDARY}")
-BOUNDARY_OR_WRITE: Final = re.compile(
-    rf"(?is)\A{COMMENTS}(?:(?x:{_BOUNDARY})|{WRITE_VERB}|{FENCE.pattern})"
+WRITES: Final = frozenset(
+    (
+        sqlite3.SQLITE_INSERT,
+        sqlite3.SQLITE_UPDATE,
+        sqlite3.SQLITE_DELETE,
+        sqlite3.SQLITE_CREATE_TABLE,
+        sqlite3.SQLITE_ALTER_TABLE,
+    )
 )
+BOUNDARIES: Final = frozenset((sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT))
+FENCE_TABLE: Final = "leases_fence"
+# Even a query can compile an update of SQLite's own table, for a function such as `json_each`.
+OWN_TABLES: Final = FENCE_TABLE, "leases_operation", "sqlite_master"
 REPLACED_WARNING: Final = (
-    "set_trace_callback was called in a fenced transaction, so its loss would go unnoticed; "
+    "set_authorizer was called in a fenced transaction, so its loss would go unnoticed; "
     "call it outside such transactions"
 )
 
-_traces: Final[dict[int, _Trace]] = {}  # by the identity of each connection that has the callback
+_hooks: Final[dict[int, _Hooks]] = {}  # by the identity of each connection that has the callback
 
 
 def watch(ending: Ending, connection: sqlite3.Connection) -> None:
-    """Report to `ending`. Several holders can fence one transaction, and then share the trace."""
-    trace = _traces.get(id(connection)) or _traces.setdefault(id(connection), _Trace())
-    ending.hooks.callback(trace.remove, ending)
-    ending.note_call = trace.update
-    trace.add(ending, connection)
+    """Report to `ending`. Several holders can fence one transaction, and then share the hooks."""
+    if hooks := _hooks.get(id(connection)):
+        hooks.authorizer.expire_statements(connection)
+    else:
+        hooks = _hooks[id(connection)] = _Hooks(connection)
+    hooks.add(ending, connection)
 
 
 def avoid_deadlock(
@@ -52,99 +55,96 @@ def avoid_deadlock(
     identity, thread_id = id(connection), threading.get_ident()
 
     def may_be_open() -> bool:
-        if identity not in _traces:
+        if identity not in _hooks:
             return connection.in_transaction
         return ending.is_open and (threading.get_ident() != thread_id or connection.in_transaction)
 
     def is_same() -> bool:
         if ending.is_open:
-            return identity in _traces or watch.is_same()
+            return identity in _hooks or watch.is_same()
         return not _can_be_shared(connection) and watch.is_same()  # its commit can have failed
 
     return TransactionWatch(may_be_open, is_same)
 
 
-class _Trace:
-    """The callback of one connection, for as long as any ending needs it."""
+class _Hooks:
+    """The authorizer of one connection, for as long as any ending needs it."""
 
-    def __init__(self) -> None:
+    def __init__(self, connection: sqlite3.Connection) -> None:
         self._endings: list[Ending] = []
         self._connection: Any = None  # only while there are endings, or it would never be freed
-        self._identity = self._thread_id = 0  # of that connection, and of its latest `fence`
-        self._pattern: re.Pattern[str] | None = None
-        self._callback: weakref.ref[object] | None = None  # only the connection keeps it alive
-        self._calling_thread_id: int | None = None  # during the callback
+        self._identity = id(connection)
+        self._thread_id = 0  # of the latest `fence`
+        self._ending_thread_id: int | None = None  # while it compiles the end of a transaction
         self._savepoints: set[str] = set()  # of the transaction, since the first `fence`
-        self._may_have_ended = False  # at the last match
+        self._may_have_ended = False  # at the last action
+        self.authorizer = Authorizer(connection, self._note_action, self._note_release)
 
     def add(self, ending: Ending, connection: sqlite3.Connection) -> None:
-        """Add an ending, and with the first one the callback."""
+        """Add an ending."""
+        ending.hooks.callback(self._remove, ending)
         self._endings.append(ending)
-        self._connection, self._identity = connection, id(connection)
-        self._thread_id = threading.get_ident()
-        self.update()
+        self._connection, self._thread_id = connection, threading.get_ident()
 
-    def update(self) -> None:
-        """Install the callback that the endings need now."""
-        has_written = all(each.is_open and each.has_writes for each in self._endings)
-        pattern = BOUNDARY if has_written else BOUNDARY_OR_WRITE
-        if self._endings and pattern is not self._pattern:
-            callback = partial(pattern.sub, self._note_match)
-            self._pattern, self._callback = pattern, weakref.ref(callback, self._note_release)
-            self._connection.set_trace_callback(callback)
-
-    def remove(self, ending: Ending) -> None:
-        """Remove an ending, and with the last one the callback, or else leave it idle."""
+    def _remove(self, ending: Ending) -> None:
+        """Remove an ending, and with the last one the authorizer, or else leave that idle."""
         self._endings.remove(ending)
         if self._endings:
             return
         connection, self._connection, thread_id = self._connection, None, threading.get_ident()
-        if self._callback and (
-            thread_id == self._calling_thread_id
+        if _hooks.get(self._identity) is self and (
+            thread_id == self._ending_thread_id
             or (thread_id == self._thread_id and (ending.is_open or not _can_be_shared(connection)))
         ):
-            self._forget()
-            connection.set_trace_callback(None)
+            del _hooks[self._identity]
+            self.authorizer.remove(connection)
 
-    def _forget(self) -> None:
-        self._callback = None
-        _traces.pop(self._identity, None)
-
-    def _note_match(self, match: re.Match[str]) -> str:
-        """Note a statement that is about to run."""
-        if self._endings:
+    def _note_action(
+        self, action: int, first: str | None, second: str | None, database: str | None
+    ) -> None:
+        if not self._endings:
+            return
+        if action in BOUNDARIES:
             try:
-                self._calling_thread_id = threading.get_ident()
-                self._note_statement(match)
-                self.update()
+                self._ending_thread_id = threading.get_ident()
+                self._note_boundary(first, savepoint=second and second.lower())
             finally:
-                self._calling_thread_id = None
-        return ""
+                self._ending_thread_id = None
+        elif action in WRITES and database != "temp":
+            self._note_write(first)
 
-    def _note_statement(self, match: re.Match[str]) -> None:
-        verb, savepoint = (match["verb"] or "").upper(), (match["savepoint"] or "").lower()
-        # An error or a RELEASE can have ended the transaction.
-        has_ended = not self._connection.in_transaction
+    def _note_boundary(self, verb: str | None, savepoint: str | None) -> None:
+        connection = self._connection
+        has_ended = not connection.in_transaction  # as it has after some errors, or a RELEASE
         # With autocommit=False, `rollback` then begins another transaction, and `close` does not.
-        may_be_closing = self._connection.autocommit is False
+        may_be_closing = connection.autocommit is False
         self._may_have_ended = verb == "RELEASE" and savepoint not in self._savepoints
-        if verb == "SAVEPOINT":
+        if savepoint and verb == "BEGIN":
             self._savepoints.add(savepoint)
         for ending in self._endings.copy():
-            if ending.is_open and has_ended:
+            if (ending.is_open and has_ended) or not (ending.is_open or ending.suspect_step):
                 ending.stop()
-            elif verb in ("COMMIT", "END"):
+            elif verb == "COMMIT":
                 ending.note_commit()
-            elif verb == "ROLLBACK" and not (ending.is_open and may_be_closing):
+            elif verb == "ROLLBACK" and not savepoint and not (ending.is_open and may_be_closing):
                 ending.stop()
-            elif not (verb or ending.is_open):
-                ending.note_statement(match.string)
-            elif not (verb or FENCE.match(match.string)):
-                ending.has_writes = True
+        if verb == "COMMIT" and self._endings:
+            self.authorizer.expire_statements(connection)
 
-    def _note_release(self, _: object) -> None:
+    def _note_write(self, table: str | None) -> None:
+        """The authorizer must stay until SQLite has compiled the statement, so remove no ending."""
+        for ending in self._endings:
+            if table in OWN_TABLES:
+                if table == FENCE_TABLE:
+                    ending.suspect_step = ""
+            elif ending.is_open:
+                ending.has_writes, self._may_have_ended = True, False
+            else:
+                ending.note_later_write()
+
+    def _note_release(self) -> None:
         """Note that the connection has dropped the callback, as it does when it is closed."""
-        self._forget()
+        _hooks.pop(self._identity, None)
         error = sys.exception()
         for ending in self._endings.copy():
             if _is_closed(self._connection):

@@ -16,7 +16,7 @@ class RetriedNodeTest(SqlTestCase):
         results, graph = [], StateGraph(dict)
         graph.add_node(store, retry_policy=RetryPolicy(initial_interval=0, jitter=False))
         graph.add_edge(START, "store")
-        with self.hold(once=True) as held:
+        with self.assertRaisesRegex(ValueError, "already used"), self.hold(once=True) as held:
             graph.compile().invoke({})
-            self.assertRaises(ValueError, self.app.write_once, held, "invoice")
+            self.app.write_once(held, "invoice")
         self.assertEqual(results, [True, False])

@@ -3,6 +3,7 @@
 python3 -m unittest tests.integration.drivers.test_sql_endings
 """
 
+import asyncio
 from contextlib import suppress
 from unittest import mock
 
@@ -16,11 +17,23 @@ from sqlalchemy.orm import DeclarativeBase, mapped_column
 
 from leasekit import add, cancel, coroutines, history
 from leasekit.sql import coroutines as async_sql
+from leasekit.sql import one_file
 from tests.integration.drivers import test_sql_drivers as drivers
-from tests.integration.support.applications import PostgresApplicationMixin, PsycopgApplication
-from tests.sql import test_endings
-from tests.sql.support import SqlTestCase
-from tests.sql.test_endings import CAUGHT, CLOSED, SPLIT, begin_step, fail_a_statement
+from tests.integration.support.applications import (
+    PostgresApplicationMixin,
+    PsycopgApplication,
+    SQLAlchemyApplication,
+)
+from tests.sql.ending_contract import (
+    CAUGHT,
+    CLOSED,
+    SPLIT,
+    EndingContract,
+    EndingTestCase,
+    begin_step,
+    fail_a_statement,
+)
+from tests.sql.support import Application, SqlTestCase
 
 
 class ServerContract(PostgresApplicationMixin):
@@ -54,7 +67,7 @@ class ServerContract(PostgresApplicationMixin):
 # ---- psycopg
 
 
-class PsycopgTest(ServerContract, test_endings.EndingContract):
+class PsycopgTest(ServerContract, EndingContract, EndingTestCase):
     def test_commands_in_sql_count_as_the_methods_do(self):
         def rolls_back(app, held):
             begin_step(app, held)
@@ -108,7 +121,7 @@ class PsycopgTest(ServerContract, test_endings.EndingContract):
         self.assertEqual(self.items(), [])
 
 
-class AsyncPsycopgTest(drivers.EventLoopMixin, ServerContract, test_endings.EndingContract):
+class AsyncPsycopgTest(drivers.EventLoopMixin, ServerContract, EndingContract, EndingTestCase):
     connect = drivers.AsyncPsycopgTest.connect
 
 
@@ -124,7 +137,7 @@ class Tag(Base):
     name = mapped_column(sqlalchemy.Text, primary_key=True)
 
 
-class SessionOnSQLiteTest(test_endings.EndingContract):
+class SessionOnSQLiteTest(EndingContract, EndingTestCase):
     scheme = "sqlite"
     engine_arguments = drivers.SessionOnSQLiteTest.engine_arguments
     wrap = drivers.SessionOnSQLiteTest.wrap
@@ -134,6 +147,10 @@ class SessionOnSQLiteTest(test_endings.EndingContract):
         def closes(app, held):
             app.call("fence", held)
             app.connection.add(Tag(name="lost"))
+            app.end("close")
+
+        def fences_its_connection(app, held):
+            begin_step(SQLAlchemyApplication(app.connection.connection()), held)
             app.end("close")
 
         def catches_a_flush(app, held):
@@ -160,6 +177,7 @@ class SessionOnSQLiteTest(test_endings.EndingContract):
             Base.metadata.create_all(self.app.connection.connection())
             self.app.connection.add(Tag(name="taken"))
         self.assert_fails(CLOSED, closes)
+        self.assert_fails(CLOSED, fences_its_connection)
         self.assert_fails(CAUGHT, catches_a_flush)
         self.assert_succeed(catches_a_commit)
         self.assert_fails(SPLIT, adds_after_a_commit)
@@ -176,7 +194,7 @@ class SessionOnSQLiteTest(test_endings.EndingContract):
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1)])
 
 
-class ConnectionOnPsycopg2Test(ServerContract, test_endings.EndingContract):
+class ConnectionOnPsycopg2Test(ServerContract, EndingContract, EndingTestCase):
     scheme = "postgresql+psycopg2"
     engine_arguments = drivers.SessionOnPostgresTest.engine_arguments
     wrap = drivers.ConnectionOnPsycopg2Test.wrap
@@ -184,7 +202,7 @@ class ConnectionOnPsycopg2Test(ServerContract, test_endings.EndingContract):
 
 
 class AsyncSessionOnAsyncpgTest(
-    drivers.EventLoopMixin, ServerContract, test_endings.EndingContract
+    drivers.EventLoopMixin, ServerContract, EndingContract, EndingTestCase
 ):
     engine_arguments = drivers.AsyncSessionOnAsyncpgTest.engine_arguments
     wrap = drivers.AsyncSQLAlchemyMixin.wrap
@@ -207,6 +225,34 @@ class AsyncSessionOnAsyncpgTest(
         self.assertEqual(given_up, ["session forgets", "connection forgets"])
 
 
+class AsyncSessionInLeaseFileTest(SqlTestCase):
+    def test_synchronous_effect_does_not_freeze_the_loop_during_another_jobs_fence(self):
+        async def handler(held):
+            if held.name == "fences":
+                async with AsyncSession(engine) as session, session.begin():
+                    await async_sql.fence(session, held)
+            else:
+                await is_locked.wait()
+                held.effect("mail", lambda key: None)
+
+        async def confirm_slowly(*arguments, confirm=one_file.confirm_by_reading):
+            is_locked.set()
+            await asyncio.sleep(0.01)
+            await confirm(*arguments)
+
+        async def main():
+            given_up = await coroutines.work(handler, attempts=1, concurrency=2)
+            await engine.dispose()
+            return given_up
+
+        add("fences", "blocks")
+        Application(self.connect_sqlite(self.db)).call("create_tables")
+        engine, is_locked = create_async_engine(f"sqlite+aiosqlite:///{self.db}"), asyncio.Event()
+        with mock.patch.object(one_file, "confirm_by_reading", confirm_slowly):
+            self.assertEqual(asyncio.run(main()), ["blocks"])
+        self.assertIn("await the call's asynchronous form", self.jobs("reason")[1][0])
+
+
 # ---- Django
 
 
@@ -215,7 +261,7 @@ def fail_as_a_model_does(app):
         app.execute("SELECT 1 FROM missing")
 
 
-class DjangoOnSQLiteTest(test_endings.EndingTestCase):
+class DjangoOnSQLiteTest(EndingTestCase):
     database = drivers.DjangoOnSQLiteTest.database
     connect = drivers.DjangoOnSQLiteTest.connect
 
