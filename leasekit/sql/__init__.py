@@ -108,7 +108,6 @@ def fence(connection: object, held: Held) -> None:
     Commit before the block or handler ends. A hold with `once=True` raises `RuntimeError`, and a
     job fails its attempt, if the transaction is still open then, or if its writes were discarded
     with neither an exception nor a requested rollback. A job's open transaction is rolled back.
-    On a `sqlite3` connection, the function replaces the trace callback.
 
     The commit is durable before the work counts as complete, even with `synchronous_commit = off`
     or `PRAGMA synchronous = NORMAL`. If a setting prevents that, the function logs one warning.

@@ -49,7 +49,8 @@ def check_placeholders(command: Sequence[str], warn: Callable[[str], None]) -> N
         if _expects_shell_script(arguments[:index]):
             if placeholder := _find_in_shell_script(argument):
                 problem = _describe_literal(placeholder, argument)
-                raise ValueError(f"{problem}; put literal braces in single quotes")
+                remedy = "put literal braces in single quotes, also those for a nested `leases`"
+                raise ValueError(f"{problem}; {remedy}")
         elif not (re.search(CODE, argument) or _expects_script(arguments[:index])):
             problem = _describe_literal(match[0], argument)
             raise ValueError(f"{problem}; its script can have literal braces in single quotes")

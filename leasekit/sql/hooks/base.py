@@ -12,10 +12,11 @@ from leases import raise_if_interrupt
 _LOCKS: Final = """
 SELECT FROM pg_catalog.pg_lock_status() AS locks LEFT JOIN pg_catalog.pg_class ON oid = relation
 WHERE pid = pg_backend_pid() AND locktype = 'relation'
-AND mode NOT IN ('AccessShareLock', 'RowShareLock')
+AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareUpdateExclusiveLock')
 """
 _HAS_WRITES: Final = f"""EXISTS ({_LOCKS} AND coalesce(
     relkind NOT IN ('i', 'I', 'S', 't') AND relpersistence <> 't'
+    AND relnamespace <> CAST('pg_catalog' AS regnamespace)
     AND relname NOT IN ('leases_fence', 'leases_operation'), true
 ))"""
 _IS_FENCED: Final = f"EXISTS ({_LOCKS} AND relname = 'leases_fence')"
@@ -102,4 +103,9 @@ def watch_writes(ending: Ending, connection: Any, driver: Any) -> Callable[[], b
             is not False
         )
     changes = driver.total_changes
-    return lambda: driver.in_transaction and (ending.has_writes or driver.total_changes > changes)
+
+    def would_lose_writes() -> bool:
+        has_changes = driver.total_changes > changes + ending.later_fence_count
+        return bool(driver.in_transaction and (ending.has_writes or has_changes))
+
+    return would_lose_writes

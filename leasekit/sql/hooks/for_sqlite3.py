@@ -30,7 +30,7 @@ WRITES: Final = frozenset(
 BOUNDARIES: Final = frozenset((sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT))
 FENCE_TABLE: Final = "leases_fence"
 # Even a query can compile an update of SQLite's own table, for a function such as `json_each`.
-OWN_TABLES: Final = FENCE_TABLE, "leases_operation", "sqlite_master"
+OWN_PREFIXES: Final = FENCE_TABLE, "leases_operation", "sqlite_"
 REPLACED_WARNING: Final = (
     "set_authorizer was called in a fenced transaction, so its loss would go unnoticed; "
     "call it outside such transactions"
@@ -134,7 +134,7 @@ class _Hooks:
     def _note_write(self, table: str | None) -> None:
         """The authorizer must stay until SQLite has compiled the statement, so remove no ending."""
         for ending in self._endings:
-            if table in OWN_TABLES:
+            if table and table.startswith(OWN_PREFIXES):
                 if table == FENCE_TABLE:
                     ending.suspect_step = ""
             elif ending.is_open:

@@ -12,18 +12,21 @@ import django.test
 import psycopg
 import sqlalchemy
 from psycopg.rows import dict_row
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from leasekit import JobConflict, add, coroutines, sql
 from leasekit.sql import adding
 from leasekit.sql import coroutines as async_sql
 from tests.integration.support.applications import (
-    AsyncApplication,
     DjangoApplication,
     ImplicitPsycopgApplication,
     PostgresApplicationMixin,
-    SQLAlchemyApplication,
+)
+from tests.integration.support.connections import (
+    WithAsyncPsycopg,
+    WithAsyncSession,
+    WithDjango,
+    WithSession,
 )
 from tests.sql import test_contract
 from tests.sql.support import SqlTestCase
@@ -62,26 +65,12 @@ class ImplicitPsycopgTest(PsycopgTest):
             self.assertRaisesRegex(ValueError, "pipeline", self.app.call, "fence", held)
 
 
-class EventLoopMixin:
-    def setUp(self):
-        self.loop = asyncio.new_event_loop()
-        self.addCleanup(self.loop.close)
-        super().setUp()
-
-    def close_later(self, close):
-        self.addCleanup(lambda: self.loop.run_until_complete(close()))
-
+class AsyncMixin:
     def test_synchronous_function_is_refused(self):
         self.assertRaisesRegex(TypeError, "coroutines", sql.create_tables, self.app.connection)
 
 
-class AsyncPsycopgTest(EventLoopMixin, PsycopgTest):
-    def connect(self, **options):
-        connecting = psycopg.AsyncConnection.connect(options=self.options, **options)
-        connection = self.loop.run_until_complete(connecting)
-        self.close_later(connection.close)
-        return AsyncApplication(connection, self.loop)
-
+class AsyncPsycopgTest(AsyncMixin, WithAsyncPsycopg, PsycopgTest):
     def test_conflict_in_one_add_undoes_nothing_of_other_tasks(self):
         connection = self.app.connection
 
@@ -117,22 +106,7 @@ class AsyncPsycopgTest(EventLoopMixin, PsycopgTest):
 # ---- SQLAlchemy
 
 
-class SessionOnSQLiteTest(test_contract.ContractTest):
-    scheme = "sqlite"
-
-    def engine_arguments(self):
-        return {"url": f"{self.scheme}:///{self.app_file}"}
-
-    def wrap(self, engine):
-        return Session(engine)
-
-    def connect(self, **options):
-        engine = sqlalchemy.create_engine(**self.engine_arguments(), **options)
-        self.addCleanup(engine.dispose)
-        connection = self.wrap(engine)
-        self.addCleanup(connection.close)
-        return SQLAlchemyApplication(connection)
-
+class SessionOnSQLiteTest(WithSession, test_contract.ContractTest):
     def connect_in_autocommit_mode(self):
         return self.connect(isolation_level="AUTOCOMMIT")
 
@@ -159,9 +133,6 @@ class SessionOnPostgresTest(PostgresApplicationMixin, SessionOnSQLiteTest):
     scheme = "postgresql+psycopg"
     connect = SessionOnSQLiteTest.connect
 
-    def engine_arguments(self):
-        return {"url": f"{self.scheme}://", "connect_args": {"options": self.options}}
-
 
 class ConnectionOnPsycopg2Test(SessionOnPostgresTest):
     scheme = "postgresql+psycopg2"
@@ -170,7 +141,7 @@ class ConnectionOnPsycopg2Test(SessionOnPostgresTest):
         return engine.connect()
 
 
-class AsyncSQLAlchemyMixin(EventLoopMixin):
+class AsyncSQLAlchemyMixin(AsyncMixin, WithAsyncSession):
     def test_concurrent_adds_take_turns(self):
         async def main():
             async with self.app.connection.begin():
@@ -187,16 +158,6 @@ class AsyncSQLAlchemyMixin(EventLoopMixin):
         with mock.patch.object(adding, "add", add_alone):
             self.assertEqual(self.app.run(main()), [2, 2, 2])
 
-    def wrap(self, engine):
-        return AsyncSession(engine)
-
-    def connect(self, **options):
-        engine = create_async_engine(**self.engine_arguments(), **options)
-        self.close_later(engine.dispose)
-        connection = self.wrap(engine)
-        self.close_later(connection.close)
-        return AsyncApplication(connection, self.loop)
-
 
 class AsyncSessionOnSQLiteTest(AsyncSQLAlchemyMixin, SessionOnSQLiteTest):
     scheme = "sqlite+aiosqlite"
@@ -208,23 +169,13 @@ class AsyncConnectionOnPsycopgTest(AsyncSQLAlchemyMixin, SessionOnPostgresTest):
 
 
 class AsyncSessionOnAsyncpgTest(AsyncSQLAlchemyMixin, SessionOnPostgresTest):
-    def engine_arguments(self):
-        arguments = {"server_settings": {"search_path": self.app_schema}}
-        return {"url": "postgresql+asyncpg://", "connect_args": arguments}
+    scheme = "postgresql+asyncpg"
 
 
 # ---- Django
 
 
-class DjangoOnSQLiteTest(test_contract.ContractTest):
-    def database(self):
-        return {"ENGINE": "django.db.backends.sqlite3", "NAME": self.app_file}
-
-    def connect(self):
-        app = DjangoApplication(**self.database())
-        self.addCleanup(app.connection.close)
-        return app
-
+class DjangoOnSQLiteTest(WithDjango, test_contract.ContractTest):
     def connect_in_autocommit_mode(self):
         return self.connect()  # outside `atomic`
 
@@ -265,10 +216,6 @@ class DjangoOnSQLiteTest(test_contract.ContractTest):
 
 class DjangoOnPostgresTest(PostgresApplicationMixin, DjangoOnSQLiteTest):
     connect = DjangoOnSQLiteTest.connect
-
-    def database(self):
-        engine = "django.db.backends.postgresql"
-        return {"ENGINE": engine, "NAME": "postgres", "OPTIONS": {"options": self.options}}
 
     def test_atomic_block_does_not_end_the_transaction_with_autocommit_turned_off(self):
         self.app.connection.set_autocommit(False)

@@ -18,11 +18,16 @@ from sqlalchemy.orm import DeclarativeBase, mapped_column
 from leasekit import add, cancel, coroutines, history
 from leasekit.sql import coroutines as async_sql
 from leasekit.sql import one_file
-from tests.integration.drivers import test_sql_drivers as drivers
 from tests.integration.support.applications import (
     PostgresApplicationMixin,
     PsycopgApplication,
     SQLAlchemyApplication,
+)
+from tests.integration.support.connections import (
+    WithAsyncPsycopg,
+    WithAsyncSession,
+    WithDjango,
+    WithSession,
 )
 from tests.sql.ending_contract import (
     CAUGHT,
@@ -121,8 +126,8 @@ class PsycopgTest(ServerContract, EndingContract, EndingTestCase):
         self.assertEqual(self.items(), [])
 
 
-class AsyncPsycopgTest(drivers.EventLoopMixin, ServerContract, EndingContract, EndingTestCase):
-    connect = drivers.AsyncPsycopgTest.connect
+class AsyncPsycopgTest(WithAsyncPsycopg, ServerContract, EndingContract, EndingTestCase):
+    pass
 
 
 # ---- SQLAlchemy
@@ -137,12 +142,7 @@ class Tag(Base):
     name = mapped_column(sqlalchemy.Text, primary_key=True)
 
 
-class SessionOnSQLiteTest(EndingContract, EndingTestCase):
-    scheme = "sqlite"
-    engine_arguments = drivers.SessionOnSQLiteTest.engine_arguments
-    wrap = drivers.SessionOnSQLiteTest.wrap
-    connect = drivers.SessionOnSQLiteTest.connect
-
+class SessionOnSQLiteTest(WithSession, EndingContract, EndingTestCase):
     def test_objects_count_as_writes(self):
         def closes(app, held):
             app.call("fence", held)
@@ -194,19 +194,15 @@ class SessionOnSQLiteTest(EndingContract, EndingTestCase):
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1)])
 
 
-class ConnectionOnPsycopg2Test(ServerContract, EndingContract, EndingTestCase):
+class ConnectionOnPsycopg2Test(WithSession, ServerContract, EndingContract, EndingTestCase):
     scheme = "postgresql+psycopg2"
-    engine_arguments = drivers.SessionOnPostgresTest.engine_arguments
-    wrap = drivers.ConnectionOnPsycopg2Test.wrap
-    connect = drivers.SessionOnSQLiteTest.connect
+
+    def wrap(self, engine):
+        return engine.connect()
 
 
-class AsyncSessionOnAsyncpgTest(
-    drivers.EventLoopMixin, ServerContract, EndingContract, EndingTestCase
-):
-    engine_arguments = drivers.AsyncSessionOnAsyncpgTest.engine_arguments
-    wrap = drivers.AsyncSQLAlchemyMixin.wrap
-    connect = drivers.AsyncSQLAlchemyMixin.connect
+class AsyncSessionOnAsyncpgTest(WithAsyncSession, ServerContract, EndingContract, EndingTestCase):
+    scheme = "postgresql+asyncpg"
 
     def test_async_with_is_told_from_an_exception(self):
         async def handler(held):
@@ -261,10 +257,7 @@ def fail_as_a_model_does(app):
         app.execute("SELECT 1 FROM missing")
 
 
-class DjangoOnSQLiteTest(EndingTestCase):
-    database = drivers.DjangoOnSQLiteTest.database
-    connect = drivers.DjangoOnSQLiteTest.connect
-
+class DjangoOnSQLiteTest(WithDjango, EndingTestCase):
     def test_error_that_is_caught_inside_the_block_fails_the_work(self):
         def outermost(app, held):
             with app.begin():
@@ -327,8 +320,7 @@ class DjangoOnSQLiteTest(EndingTestCase):
 
 
 class DjangoOnPostgresTest(PostgresApplicationMixin, DjangoOnSQLiteTest):
-    database = drivers.DjangoOnPostgresTest.database
-    connect = drivers.DjangoOnSQLiteTest.connect
+    connect = WithDjango.connect
 
     def test_error_of_a_cursor_that_is_caught_inside_the_block_fails_the_work(self):
         def program(app, held):
@@ -339,12 +331,10 @@ class DjangoOnPostgresTest(PostgresApplicationMixin, DjangoOnSQLiteTest):
         self.assert_fails(CAUGHT, program)
 
 
-class DjangoInLeaseFileTest(SqlTestCase):
-    connect = drivers.DjangoOnSQLiteTest.connect
-
+class DjangoInLeaseFileTest(WithDjango, SqlTestCase):
     def database(self):
         self.app_file = self.db
-        return drivers.DjangoOnSQLiteTest.database(self)
+        return super().database()
 
     def test_rejection_is_recorded_once_the_block_has_freed_the_lock(self):
         add()
