@@ -1,6 +1,5 @@
 """What the calls of effects, tools and models share: a holder, a step and a place in the work."""
 
-import math
 import time
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
@@ -43,7 +42,7 @@ class StepCall(ActiveCall):
     """
 
     has_refused = has_unplaced_acts = False
-    _blocked_since = math.inf  # by a fenced transaction of the same work
+    _blocked_since: float | None = None  # by a fenced transaction of the same work
 
     def __init__(
         self, gate: WriteGate, source: str, step: str, *, may_repeat: bool, is_async: bool
@@ -105,14 +104,15 @@ class StepCall(ActiveCall):
             raise
         # On a thread or a task that is older than the transaction, the call may be only parallel.
         if (lock := find_own_lock(backend)) and lock.holder is self.gate:
-            self._blocked_since = min(self._blocked_since, time.monotonic())
+            self._blocked_since = self._blocked_since or time.monotonic()
             if self._is_blocked_by_own_work():
                 self.decide(would_wait_error(backend))
         else:
-            self._blocked_since = math.inf
+            self._blocked_since = None
 
     def _is_blocked_by_own_work(self) -> bool:
-        return time.monotonic() - self._blocked_since >= OWN_LOCK_SECONDS
+        since = self._blocked_since
+        return since is not None and time.monotonic() - since >= OWN_LOCK_SECONDS
 
     async def sleep(self, seconds: float) -> None:
         """Sleep, on the event loop if the caller has one."""

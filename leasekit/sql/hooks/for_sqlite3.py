@@ -8,9 +8,8 @@ can be running a statement.
 import sqlite3
 import sys
 import threading
-from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from leasekit.records.events.logger import warn_once
 from leasekit.sql.adapters.base import TransactionWatch
@@ -52,29 +51,27 @@ def avoid_deadlock(
     watch: TransactionWatch, ending: Ending, connection: sqlite3.Connection
 ) -> TransactionWatch:
     """Return a watch that leaves the connection alone while another thread can be using it."""
-    identity, thread_id = id(connection), threading.get_ident()
+    thread_id = threading.get_ident()
 
     def may_be_open() -> bool:
-        if identity not in _hooks:
-            return connection.in_transaction
-        return ending.is_open and (threading.get_ident() != thread_id or connection.in_transaction)
+        if threading.get_ident() != thread_id:
+            return ending.is_open
+        # The hooks see a commit before it runs, so it can have failed.
+        return (ending.is_open or _is_private(connection)) and connection.in_transaction
 
     def is_same() -> bool:
-        if ending.is_open:
-            return identity in _hooks or watch.is_same()
-        return not _can_be_shared(connection) and watch.is_same()  # its commit can have failed
+        return (ending.is_open and id(connection) in _hooks) or watch.is_same()
 
     return TransactionWatch(may_be_open, is_same)
 
 
 class _Hooks:
-    """The authorizer of one connection, for as long as any ending needs it."""
+    """The authorizer of one connection. A job that ends can remove its ending from any thread."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
-        self._endings: list[Ending] = []
-        self._connection: Any = None  # only while there are endings, or it would never be freed
+        # Only the endings refer to the connection, or it would never be freed.
+        self._endings: dict[Ending, sqlite3.Connection] = {}
         self._identity = id(connection)
-        self._thread_id = 0  # of the latest `fence`
         self._ending_thread_id: int | None = None  # while it compiles the end of a transaction
         self._savepoints: set[str] = set()  # of the transaction, since the first `fence`
         self._may_have_ended = False  # at the last action
@@ -82,28 +79,22 @@ class _Hooks:
 
     def add(self, ending: Ending, connection: sqlite3.Connection) -> None:
         """Add an ending."""
-        ending.hooks.callback(self._remove, ending)
-        self._endings.append(ending)
-        self._connection, self._thread_id = connection, threading.get_ident()
+        ending.hooks.callback(self._remove, ending, threading.get_ident())
+        self._endings[ending] = connection
 
-    def _remove(self, ending: Ending) -> None:
+    def _remove(self, ending: Ending, fencing_thread_id: int) -> None:
         """Remove an ending, and with the last one the authorizer, or else leave that idle."""
-        self._endings.remove(ending)
-        if self._endings:
+        connection, thread_id = self._endings.pop(ending), threading.get_ident()
+        if self._endings or _hooks.get(self._identity) is not self:
             return
-        connection, self._connection, thread_id = self._connection, None, threading.get_ident()
-        if _hooks.get(self._identity) is self and (
-            thread_id == self._ending_thread_id
-            or (thread_id == self._thread_id and (ending.is_open or not _can_be_shared(connection)))
-        ):
+        is_in_own_transaction = ending.is_open and thread_id == fencing_thread_id
+        if is_in_own_transaction or thread_id == self._ending_thread_id or _is_private(connection):
             del _hooks[self._identity]
             self.authorizer.remove(connection)
 
     def _note_action(
         self, action: int, first: str | None, second: str | None, database: str | None
     ) -> None:
-        if not self._endings:
-            return
         if action in BOUNDARIES:
             try:
                 self._ending_thread_id = threading.get_ident()
@@ -114,26 +105,24 @@ class _Hooks:
             self._note_write(first)
 
     def _note_boundary(self, verb: str | None, savepoint: str | None) -> None:
-        connection = self._connection
-        has_ended = not connection.in_transaction  # as it has after some errors, or a RELEASE
-        # With autocommit=False, `rollback` then begins another transaction, and `close` does not.
-        may_be_closing = connection.autocommit is False
         self._may_have_ended = verb == "RELEASE" and savepoint not in self._savepoints
         if savepoint and verb == "BEGIN":
             self._savepoints.add(savepoint)
-        for ending in self._endings.copy():
-            if (ending.is_open and has_ended) or not (ending.is_open or ending.suspect_step):
+        for ending, connection in self._endings.copy().items():
+            # Some errors end a transaction, and so can a RELEASE.
+            is_needed = connection.in_transaction if ending.is_open else ending.suspect_step
+            # With autocommit=False, `close` rolls back too, but begins no other transaction.
+            may_be_closing = ending.is_open and connection.autocommit is False
+            if not is_needed or (verb == "ROLLBACK" and not savepoint and not may_be_closing):
                 ending.stop()
             elif verb == "COMMIT":
                 ending.note_commit()
-            elif verb == "ROLLBACK" and not savepoint and not (ending.is_open and may_be_closing):
-                ending.stop()
-        if verb == "COMMIT" and self._endings:
-            self.authorizer.expire_statements(connection)
+                if ending.suspect_step:
+                    self.authorizer.expire_statements(connection)
 
     def _note_write(self, table: str | None) -> None:
         """The authorizer must stay until SQLite has compiled the statement, so remove no ending."""
-        for ending in self._endings:
+        for ending in self._endings.copy():
             if table and table.startswith(OWN_PREFIXES):
                 if table == FENCE_TABLE:
                     ending.suspect_step = ""
@@ -146,8 +135,8 @@ class _Hooks:
         """Note that the connection has dropped the callback, as it does when it is closed."""
         _hooks.pop(self._identity, None)
         error = sys.exception()
-        for ending in self._endings.copy():
-            if _is_closed(self._connection):
+        for ending, connection in self._endings.copy().items():
+            if _is_closed(connection):
                 ending.note_close(error, partial(self._would_lose_writes, ending))
                 continue
             if ending.is_open:
@@ -166,15 +155,20 @@ def _is_closed(connection: sqlite3.Connection) -> bool:
     return False
 
 
-def _can_be_shared(connection: sqlite3.Connection) -> bool:
-    """Return whether it has check_same_thread=False, which only another thread can tell."""
-    cursors = []
-
-    def try_to_use() -> None:
-        with suppress(sqlite3.ProgrammingError):
-            cursors.append(connection.cursor())  # which takes no mutex
-
-    thread = threading.Thread(target=try_to_use, name="leasekit-probe")
+def _is_private(connection: sqlite3.Connection) -> bool:
+    """Return whether only this thread can use it. No attribute shows `check_same_thread`."""
+    if not _can_use(connection):
+        return False
+    answers: list[bool] = []
+    thread = threading.Thread(target=lambda: answers.append(_can_use(connection)))
     start_with_signals_blocked(thread)
     thread.join()
-    return bool(cursors)
+    return answers == [False]
+
+
+def _can_use(connection: sqlite3.Connection) -> bool:
+    try:
+        _ = connection.autocommit  # which checks the thread, and takes no mutex
+    except sqlite3.ProgrammingError:
+        return False
+    return True
