@@ -6,9 +6,12 @@ import shutil
 import signal
 import subprocess
 import sys
+import unittest
 from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
+from leasekit.cli.process import descendants
 from leasekit.cli.process.descendants import Descendants
 from leasekit.cli.process.process_table import ProcessId
 from tests.support.commands import (
@@ -278,3 +281,11 @@ class DeathTest(StepTestCase):
         process = self.start_job(script, argv=("work",))
         process.kill()
         self.assert_ends(process, -9, steps_left=0)
+
+
+@unittest.skipUnless(os.path.exists("/proc/self/environ"), "it requires /proc")
+class MarkTest(unittest.TestCase):
+    def test_mark_is_read_again_if_the_process_was_in_exec(self):
+        environments = [{}, {descendants.MARKS_VARIABLE: "mark,"}]
+        with mock.patch.object(descendants, "read_environment", side_effect=environments):
+            self.assertEqual(descendants._read_marks(os.getpid()), "mark,")

@@ -53,8 +53,13 @@ class ReconcileTest(CommandTest):
                 self.assertGreater(claim("low"), earliest)
             self.assertEqual(table.claim("high", "A", now=0, ttl=1, above=2**62).epoch, 2**62 + 1)
 
-    def test_low_level_claim_fails_if_it_cannot_read_the_floor(self) -> None:
+    def test_low_level_claim_ignores_another_table_named_sink(self) -> None:
         with LeaseTable(self.db) as table:
+            self.query("CREATE TABLE sink (colour)")
+            self.assertEqual(table.claim("a", "A", now=0, ttl=1).epoch, 1)
+
+    def test_low_level_claim_fails_if_it_cannot_read_the_floor(self) -> None:
+        with LeaseTable(self.db) as table, FencedSink(table):
             query = table._db.query
 
             def fail_for_floor(statement: str, *values: object):

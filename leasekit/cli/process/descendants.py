@@ -5,11 +5,13 @@ has ended, so each COMMAND also passes on a random mark in its environment.
 """
 
 import os
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
 from typing import Final
 
+from leasekit.backends.sqlite.lock_holder import read_proc
 from leasekit.cli.process.process_table import (
     ZOMBIE,
     ProcessId,
@@ -21,12 +23,26 @@ from leasekit.cli.process.process_table import (
 )
 
 MARKS_VARIABLE: Final = "LEASE_MARKS"  # also has those of the enclosing commands
+MAX_EXEC_SECONDS: Final = 0.2
+EXEC_POLL_SECONDS: Final = 0.001
+
+
+def _read_marks(pid: int) -> str:
+    """A process shows neither its arguments nor its environment while it is in `exec`."""
+    if environment := read_environment(pid):
+        return environment.get(MARKS_VARIABLE, "")
+    deadline = time.monotonic() + MAX_EXEC_SECONDS
+    while not read_proc(f"/proc/{pid}/cmdline") and time.monotonic() < deadline:
+        if all(info.state == ZOMBIE for info in read_processes(pid).values()):
+            break
+        time.sleep(EXEC_POLL_SECONDS)
+    return read_environment(pid).get(MARKS_VARIABLE, "")
 
 
 def _scan_session() -> dict[ProcessId, tuple[ProcessInfo, str]]:
     """Return the other live processes of this session, each with its marks."""
     return {
-        process: (info, read_environment(process.pid).get(MARKS_VARIABLE, ""))
+        process: (info, _read_marks(process.pid))
         for process, info in list_session().items()
         if info.state != ZOMBIE and process.pid != os.getpid()
     }
