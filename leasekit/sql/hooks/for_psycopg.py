@@ -14,7 +14,7 @@ from typing import Any, Final, Literal
 import psycopg
 from psycopg.pq import ExecStatus, TransactionStatus
 
-from leasekit.sql.endings import COMMENTS, Ending
+from leasekit.sql.endings import COMMENTS, Ending, list_frames
 from leasekit.sql.hooks.base import FIND_FENCED_WRITES, FIND_UNFENCED_WRITES, wrap
 
 COMMAND: Final = re.compile(rf"(?is){COMMENTS}(?:(COMMIT|END)|ROLLBACK|ABORT)\b(?!.*\bTO\b)")
@@ -105,10 +105,10 @@ class PsycopgHooks:
 
 def _find_method() -> FrameType | None:
     """Return the innermost frame of psycopg or its pool, which has called the wrapped method."""
-    frame: FrameType | None = sys._getframe()
-    while frame and not frame.f_globals.get("__name__", "").startswith("psycopg"):
-        frame = frame.f_back
-    return frame
+    for frame in list_frames():
+        if frame.f_globals.get("__name__", "").startswith("psycopg"):
+            return frame
+    return None
 
 
 def _find_command() -> Command:

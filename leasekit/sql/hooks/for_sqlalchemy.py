@@ -15,7 +15,7 @@ from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import Session
 
 from leasekit.records.events.exceptions import walk_exceptions
-from leasekit.sql.endings import Ending
+from leasekit.sql.endings import Ending, list_frames
 from leasekit.sql.hooks.base import has_failed, has_row, watch_writes, wrap
 
 INNER_MODULES: Final = "sqlalchemy", "leasekit.sql.hooks"
@@ -189,12 +189,12 @@ class SQLAlchemyHooks:
 
 def _is_called_by(method: Callable[..., object]) -> bool:
     """Return whether SQLAlchemy has sent the current event from inside one of its methods."""
-    frame = sys._getframe(2)  # skips the listener
-    while frame.f_code is not method.__code__:
-        if not (frame.f_back and frame.f_globals.get("__name__", "").startswith(INNER_MODULES)):
-            return False
-        frame = frame.f_back
-    return True
+    for frame in list_frames():
+        if not frame.f_globals.get("__name__", "").startswith(INNER_MODULES):
+            break
+        if frame.f_code is method.__code__:
+            return True
+    return False
 
 
 def _remove_listener(source: object, name: str, listener: Callable[..., None]) -> None:

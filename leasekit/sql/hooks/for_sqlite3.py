@@ -136,7 +136,7 @@ class _Hooks:
         _hooks.pop(self._identity, None)
         error = sys.exception()
         for ending, connection in self._endings.copy().items():
-            if _is_closed(connection):
+            if not _can_use(connection):  # on the thread that has just used it, so it is closed
                 ending.note_close(error, partial(self._would_lose_writes, ending))
                 continue
             if ending.is_open:
@@ -145,14 +145,6 @@ class _Hooks:
 
     def _would_lose_writes(self, ending: Ending) -> bool:
         return ending.has_writes and not self._may_have_ended
-
-
-def _is_closed(connection: sqlite3.Connection) -> bool:
-    try:
-        _ = connection.in_transaction
-    except sqlite3.ProgrammingError:
-        return True
-    return False
 
 
 def _is_private(connection: sqlite3.Connection) -> bool:
