@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, Protocol
 
-from leases import Leases, Sink
+from leases import Leases, OutcomeUnknown, Sink
 lazy from leasekit.backends.spool import RowSpool
 
 BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
@@ -92,8 +92,6 @@ class BulkChange(NamedTuple):
     # If it adds jobs that are due: their queue, to be announced, and a condition under which a
     # server can save that round trip.
     announcement: tuple[str, str] | None = None
-    # What replaces the insert of one job after a lost reply, with the parameters that it adds.
-    repeated_insert: Query | None = None
 
     def to_single_query(self) -> tuple[str, dict[str, str | int | None]]:
         """Return the only statement, with the parameters for the only name."""
@@ -108,6 +106,15 @@ class RowUpdate(NamedTuple):
     # For several rows on PostgreSQL, where each statement is costly. `{rows}` is a query that
     # returns them. Only a column of text can contain None.
     many: str = ""
+
+
+class GroupInsert(NamedTuple):
+    """An insert of jobs that each have their own parameters, in two forms. It can skip a name."""
+
+    one: str  # for one job
+    # For PostgreSQL, with `{jobs}` as a JSON array of those parameters. Each of its rows has some
+    # of the new names, their queue, and whether to announce them.
+    many: str
 
 
 class Transaction(Protocol):
@@ -207,6 +214,16 @@ class Session(Protocol):
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
+
+    def insert_group(self, insert: GroupInsert, jobs: Iterable[Parameters]) -> set[str] | None:
+        """Add and announce jobs with distinct names in one transaction, and return the new names.
+
+        Return None if nothing was done, as when another transaction has locked one of the names.
+        SQLite reads `jobs` while it has the write lock, so they can still grow until the commit.
+        """
+
+    def was_dropped(self, error: OutcomeUnknown) -> bool:
+        """Return whether the cause can be a proxy that dropped an idle connection in silence."""
 
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and a new call can use it."""

@@ -13,7 +13,6 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend
 from leasekit.backends.connection_pool import LatestOutage, queued_since
 from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.urls import locate, locate_pooled
-from leasekit.queue.turn_to_add import await_turn
 
 ADD_THREADS: Final = 8  # for each server, and for all SQLite files
 
@@ -34,7 +33,6 @@ async def add_in_thread[Result](db: DatabaseArgument, add: Callable[[], Result])
 
     In an outage, the wait for a thread counts as one for a connection does.
     """
-    await await_turn(db)
     queued_at = time.monotonic()
     if not isinstance(db, Database):
         return await asyncio.to_thread(_add_unless_outage, db, add, queued_at)

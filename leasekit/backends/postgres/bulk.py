@@ -1,11 +1,12 @@
 """Split a change of many names into pieces, each of which fits in a statement's timeout."""
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import zip_longest
+from operator import itemgetter
 from typing import Final
 
-from leasekit.backends.base import QUEUE_TABLE, BulkChange, Query, Row
+from leasekit.backends.base import QUEUE_TABLE, BulkChange, GroupInsert, Parameters, Query, Row
 from leasekit.backends.postgres import insert_order
 
 Select = Callable[[list[Query]], list[list[Row]]]
@@ -20,6 +21,8 @@ _TABLE_KEY: Final = f"'{QUEUE_TABLE}'::regclass::oid::integer"
 EXCLUDE_CHANGES: Final = f"SELECT pg_advisory_xact_lock(1818583411, {_TABLE_KEY})"
 SHARE_CHANGES: Final = f"SELECT pg_advisory_xact_lock_shared(1818583411, {_TABLE_KEY})"
 _FROM_ONE_NAME: Final = f"FROM ({SHARE_CHANGES}, {{name}} AS name, {{value}} AS value) AS added"
+# Far less than `deadlock_timeout`, so the group gives way if a program locks names out of order.
+WAIT_BRIEFLY: Final = "SET LOCAL lock_timeout = '50ms'"
 
 
 def single_insert(change: BulkChange) -> Query:
@@ -30,14 +33,10 @@ def single_insert(change: BulkChange) -> Query:
     return f"{insert} RETURNING NOT {is_needless}", parameters
 
 
-def to_repeated_insert(change: BulkChange) -> BulkChange:
-    """Return the change to make if the reply to `single_insert` is lost."""
-    if change.repeated_insert is None:
-        return change
-    template, parameters = change.repeated_insert
-    return change._replace(
-        statements=[template], parameters={**change.parameters, **parameters}, check=None
-    )
+def group_insert(insert: GroupInsert, jobs: Iterable[Parameters]) -> list[Query]:
+    """Return the queries that add a group of jobs, unless they would have to wait for long."""
+    in_order = json.dumps(sorted(jobs, key=itemgetter("name")), ensure_ascii=False)
+    return [(WAIT_BRIEFLY, {}), (SHARE_CHANGES, {}), (insert.many, {"jobs": in_order})]
 
 
 def split_names(change: BulkChange) -> list[slice]:

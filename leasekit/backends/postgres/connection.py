@@ -320,25 +320,25 @@ class ConnectionManager:
     @_busy
     def run_once(
         self,
-        query: Statement,
+        queries: Sequence[Statement],
         timeout_seconds: float,
         describe_error: Callable[[psycopg.Error], str],
     ) -> list[TupleRow] | None:
-        """Send a query with its BEGIN and COMMIT, and return its rows.
+        """Send queries with their BEGIN and COMMIT, and return the last result set.
 
         Return None if nothing was done, and `begin` must first find a server. Raise OutcomeUnknown
-        as `commit` does. Unless the query writes, the commit does not wait for the standbys.
+        as `commit` does. Unless a query writes, the commit does not wait for the standbys.
         """
         if not (self.is_connected() and self._is_idle()) or self.connection.has_input():
             return None
         try:
             with self._detect_lost_commit(describe_error):
-                results = self._send_begin(BEGIN, timeout_seconds, [query, (COMMIT, {})])
+                results = self._send_begin(BEGIN, timeout_seconds, [*queries, (COMMIT, {})])
         except psycopg.Error as error:
             if not self._is_connection_failure(error):
                 raise
             return None
-        return results[0] if self.server.is_writable else None
+        return results[-1] if self.server.is_writable else None
 
     def estimate_server_time(self) -> int:
         """Return a time in milliseconds that the server's clock has reached."""

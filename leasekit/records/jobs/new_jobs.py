@@ -29,7 +29,7 @@ class JobOptions(NamedTuple):
     at_ms: int = 0  # the Unix time at which it is due, in place of a delay
     must_not_be_cancelled: bool = False  # whether an equal job in that state is a conflict
 
-    def to_parameters(self) -> dict[str, str | int | None]:
+    def to_parameters(self, *, is_plain: bool) -> dict[str, str | int | None]:
         """Return those of ADD, or the fewer of ADD_PLAIN."""
         parameters: dict[str, str | int | None] = {
             "queue": self.queue,
@@ -38,7 +38,7 @@ class JobOptions(NamedTuple):
             "payload": self.payload,
             "task": self.task,
         }
-        if self.task:
+        if not is_plain:
             parameters["lock"] = self.lock
             parameters["origin"] = self.origin
             parameters["unique_key"] = self.unique_key
@@ -47,10 +47,14 @@ class JobOptions(NamedTuple):
 
 
 class NewJob(NamedTuple):
-    """A job that a worker adds."""
+    """One job to add."""
 
     name: str
     options: JobOptions
+
+    def to_parameters(self) -> dict[str, str | int | None]:
+        """Return those of ADD_ONE."""
+        return {**self.options.to_parameters(is_plain=False), "name": self.name}
 
 
 def check_new_jobs(
@@ -92,7 +96,7 @@ def check_delay(delay: float | timedelta, argument: str = "delay") -> int:
 
 def insert_job(transaction: Transaction, job: NewJob) -> None:
     """Add a job when the transaction commits, unless its name exists."""
-    transaction.execute(sql.ADD_ONE, {**job.options.to_parameters(), "name": job.name})
+    transaction.execute(sql.ADD_ONE, job.to_parameters())
 
 
 def refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:

@@ -8,7 +8,7 @@ that change a lease or a sink row are in `leasekit.records.leases.statements`.
 from functools import cache
 from typing import Final
 
-from leasekit.backends.base import FILE_SCHEME, Query, RowUpdate
+from leasekit.backends.base import FILE_SCHEME, GroupInsert, Query, RowUpdate
 from leasekit.records.events.model import NO_EPOCH
 from leasekit.records.events.sql import INSERT_EVENT
 from leasekit.records.generated_names import GENERATION
@@ -283,10 +283,14 @@ def _for_plain_jobs(template: str) -> str:
     return template.replace(f"WHEN {_AT} > {{now}} THEN {_AT}", "")
 
 
+def _for_one_job(template: str) -> str:
+    """Take the only name from a parameter, so that the statement can run in any transaction."""
+    template = template.replace("{each_name}", "{name}").replace("{each_value}", "NULL")
+    return template.replace("{from_names}", "")
+
+
 ADD_PLAIN: Final = _for_plain_jobs(ADD)
-ADD_ONE: Final = (  # in a transaction of the worker
-    ADD.replace("{each_name}", "{name}").replace("{each_value}", "NULL").replace("{from_names}", "")
-)
+ADD_ONE: Final = _for_one_job(ADD)
 # For PostgreSQL; see `leasekit.backends.postgres.insert_order`. A task adds one job at a time.
 ADD_NUMBERED: Final = _for_plain_jobs(f"""
 INSERT INTO {{schema}}leases_queue (number, {_NEW_COLUMNS}) OVERRIDING SYSTEM VALUE
@@ -319,6 +323,31 @@ OR coalesce(task, '') <> coalesce(CAST({{task}} AS text), '')
 OR coalesce(payload, '') <> coalesce(new_payload, '') OR state = 'cancelled'
 GROUP BY queue, task, payload, new_payload, state
 """
+LIST_DIFFERING_JOB: Final = f"{{frequent}} {_for_one_job(LIST_DIFFERING_JOBS)}"
+
+# On PostgreSQL, the parameters of ADD_ONE become the columns of a relation.
+_GROUP_COLUMNS: Final = {
+    **dict.fromkeys(["name", "queue", "payload", "task", "lock", "origin", "unique_key"], "text"),
+    **dict.fromkeys(["priority", "delay_ms", "at_ms"], "bigint"),
+}
+_FROM_GROUP: Final = f"""FROM json_to_recordset(CAST({{jobs}} AS json))
+AS added ({", ".join(f"{name} {kind}" for name, kind in _GROUP_COLUMNS.items())})"""
+
+
+def _for_group(template: str) -> str:
+    for name in _GROUP_COLUMNS:
+        template = template.replace(f"{{{name}}}", f"added.{name}")
+    return template
+
+
+ADD_GROUP: Final = GroupInsert(
+    one=ADD_ONE,
+    many=_for_group(f"""
+WITH inserted AS ({_for_one_job(ADD.replace("{from_names}", _FROM_GROUP))} RETURNING *)
+SELECT array_agg(name), queue, min(due) = 0 AND NOT {HAS_BACKLOG}
+FROM inserted AS added GROUP BY queue, task
+"""),
+)
 IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all queues
 _HAS_PREFIX: Final = "name >= {prefix} AND substr(name, 1, length({prefix})) = {prefix}"
 

@@ -6,6 +6,7 @@ from typing import Final
 
 from leasekit.backends.urls import locate
 from leasekit.records import schema
+from leasekit.records.jobs.adding import add_jobs
 from leasekit.records.jobs.new_jobs import JobOptions
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.leases import statements
@@ -247,7 +248,7 @@ def load(store, database):
             session, NAME, step, lambda old, now, row=effect: old._replace(effect=row), None
         )
     if job := database.read_job():
-        store.add([NAME], JobOptions(schema.DEFAULT_QUEUE, 0, 0, None))
+        add_jobs([NAME], JobOptions(schema.DEFAULT_QUEUE, 0, 0, None), (), session)
         store.update(NAME, lambda old, now: job)
     elif database.lease.epoch:
         with session.transaction() as transaction:
