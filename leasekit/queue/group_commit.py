@@ -38,10 +38,9 @@ from leases import OutcomeUnknown, suppress_errors
 lazy from leasekit.queue.shared_threads import add_in_thread
 
 MAX_GROUP_JOBS: Final = 500
+MAX_SERVER_JOB_BYTES: Final = 16 * 1024  # a server stores larger ones faster side by side
 MAX_LONE_WAIT_SECONDS: Final = 0.05  # for a call that runs alone, which can be blocked
-MAX_RETURN_WAIT_SECONDS: Final = float(
-    os.environ.get("RW", 0.001)
-)  # for the callers of a group to call again
+MAX_RETURN_WAIT_SECONDS: Final = 0.001  # for the callers of a group to call again
 FORK_CHECK_SECONDS: Final = 0.25
 
 type Prepare = Callable[[], NewJob]  # validates and encodes, which must not block an event loop
@@ -118,7 +117,9 @@ class GroupCommit:
         return call.count
 
     def _has_room(self) -> bool:
-        return len(self._lone) < self._width and not self._has_committer.locked()
+        if not self._has_committer.locked():
+            return len(self._lone) < self._width
+        return len(self._lone) + 1 < self._width and self._expected_count <= self._width
 
     def _add_alone(self, job: NewJob) -> int:
         return self._backend.call(partial(adding.add_jobs, [job.name], job.options, ()))
@@ -169,11 +170,12 @@ class GroupCommit:
             try:
                 self._committer_id = threading.get_ident()
                 self._wait_until(lambda: len(self._lone) < self._width, MAX_LONE_WAIT_SECONDS)
-                self._lone.clear()
+                if len(self._lone) >= self._width:
+                    self._lone.clear()  # so that they delay only one group
                 while self._waiting:
                     self._serve_group()
             finally:
-                self._committer_id = 0
+                self._committer_id = self._expected_count = 0
                 self._has_committer.release()
 
     def _wait_until(self, condition: Callable[[], bool], seconds: float) -> None:
@@ -183,14 +185,14 @@ class GroupCommit:
 
     def _serve_group(self) -> None:
         """Commit a group, and give its callers a moment to join the next one."""
-        group = _Group(self._waiting)
+        group = _Group(self._backend, self._waiting)
         try:
             with suppress(Exception):  # each call meets it again, unless another one has caused it
-                group.commit(self._backend)
+                group.commit()
         finally:
-            count = self._expected_count = min(
-                len(group.calls) + len(self._waiting), MAX_GROUP_JOBS
-            )
+            answered = sum(call.count is not None for call in group.calls)
+            count = min(answered + len(self._waiting), MAX_GROUP_JOBS)
+            self._expected_count = count
             _wake(group.calls)
         # Otherwise, callers that add in a loop would form two groups that take turns.
         if count > self._width:
@@ -200,17 +202,19 @@ class GroupCommit:
 class _Group:
     """The calls of one transaction."""
 
-    def __init__(self, waiting: deque[_Call]) -> None:
+    def __init__(self, backend: Backend, waiting: deque[_Call]) -> None:
         self.calls: list[_Call] = []
+        self._backend = backend
         self._waiting = waiting
+        self._jobs: dict[_Call, NewJob] = {}  # of the calls that can share the transaction
         self._inserted: dict[str, _Call] = {}  # the first call for each name
 
-    def commit(self, backend: Backend) -> None:
+    def commit(self) -> None:
         """Take waiting calls, add their jobs, and store the answers in them."""
         jobs = self._take_jobs()
         if first := next(jobs, None):  # without one, a closed handle must not connect again
             queued_since.set(self.calls[0].queued_at)
-            backend.call(partial(self._add, chain([first], jobs)))
+            self._backend.call(partial(self._add, chain([first], jobs)))
 
     def _take_jobs(self) -> Iterator[NewJob]:
         """Yield jobs with distinct names, also those of the calls that arrive meanwhile."""
@@ -225,8 +229,12 @@ class _Group:
             self.calls.append(call)
             with suppress(Exception):  # the call raises it when it runs alone
                 call.job = call.prepare()
-            if job := call.job:
-                size += len(job.name) + len(job.options.payload or "")
+            if (job := call.job) is None:
+                continue
+            job_size = len(job.name) + len(job.options.payload or "")
+            size += job_size
+            if job_size <= MAX_SERVER_JOB_BYTES or not self._backend.is_server:
+                self._jobs[call] = job
                 if self._inserted.setdefault(job.name, call) is call:
                     yield job
 
@@ -241,8 +249,7 @@ class _Group:
             return
         for name in new_names:
             self._inserted[name].count = 1
-        others = {call: call.job for call in self.calls if call.job and call.count is None}
-        if others:
+        if others := {call: job for call, job in self._jobs.items() if call.count is None}:
             are_stored = adding.list_stored(list(others.values()), session)
             for call in compress(others, are_stored):
                 call.count = 0

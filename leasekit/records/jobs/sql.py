@@ -343,7 +343,9 @@ def _for_group(template: str) -> str:
 ADD_GROUP: Final = GroupInsert(
     one=ADD_ONE,
     many=_for_group(f"""
-WITH inserted AS ({_for_one_job(ADD.replace("{from_names}", _FROM_GROUP))} RETURNING *)
+WITH inserted AS (
+    {_for_one_job(ADD.replace("{from_names}", _FROM_GROUP))} RETURNING name, queue, task, due
+)
 SELECT array_agg(name), queue, min(due) = 0 AND NOT {HAS_BACKLOG}
 FROM inserted AS added GROUP BY queue, task
 """),
