@@ -2,7 +2,7 @@
 
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum
 from typing import Final
@@ -59,7 +59,7 @@ def usage_errors() -> Iterator[None]:
         raise CommandError(ExitStatus.USAGE, str(error)) from None
 
 
-def for_each_name(names: list[str], action: Callable[[str], object]) -> int:
+def for_each_name(names: Iterable[str], action: Callable[[str], object]) -> int:
     """Call `action` for each name, even if some are rejected; return the first failure status."""
     status = 0
     for name in names:

@@ -151,7 +151,9 @@ class DetailsReader:
             return details._replace(result_error=str(error))
 
     def _read_histories(self, names: Sequence[str]) -> list[Details]:
-        queries: list[Query] = [(each, {"name": name}) for name in names for each in HISTORY]
+        queries: list[Query] = [
+            (f"{{frequent}} {each}", {"name": name}) for name in names for each in HISTORY
+        ]
         if queries and self._has_history:
             try:
                 results = self._backend.read(*queries).results

@@ -86,6 +86,7 @@ Statement = tuple[str, NamedValues]
 BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
 COMMIT: Final = "COMMIT"
 UNLISTEN: Final = "UNLISTEN *"
+MANY_QUERIES: Final = 20  # planning so many takes longer than a round trip that prepares them
 # A server process keeps waiting for the standbys after its client has gone. With the lock, that
 # client's retries time out instead of using up the server's connections.
 COMMIT_WITH_STANDBYS: Final = f"""
@@ -375,6 +376,10 @@ class ConnectionManager:
         if queries:
             setup += self._prepared.expire_plans(begin_sql)
         bound_queries = [self.bind(query, values) for query, values in queries]
+        if len(queries) > MANY_QUERIES and self._prepared.has_definitions() and self.is_direct():
+            self._send_begin(begin_sql, timeout_seconds, [(COMMIT, {})])  # which prepares them
+            self.rollback()  # in case the server has refused to begin
+            return self._send_begin(begin_sql, timeout_seconds, queries)
         allowance = self._allow_transfer(sum(map(len, bound_queries)))
         # The server keeps the whole message of a PREPARE, and copies it for each EXECUTE.
         can_prepare = queries and not allowance and self.is_direct()

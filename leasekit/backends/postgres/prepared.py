@@ -59,6 +59,10 @@ class PreparedStatements:
             self._wanted.append(statement)
         return None
 
+    def has_definitions(self) -> bool:
+        """Return whether a statement is due to be prepared."""
+        return bool(self._wanted)
+
     def take_definitions(self) -> list[str]:
         """Return the PREPARE statements that are due. If all succeed, call `confirm`."""
         self._sent, self._wanted = self._wanted, []  # after a failure, they stay unprepared

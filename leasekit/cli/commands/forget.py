@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from leasekit.backends.pool import connect
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.options import NameOptions, add_prefix_option, create_parser, parse_duration
 from leasekit.queue import api
@@ -63,4 +64,7 @@ def forget(argv: Sequence[str]) -> int:
             else:
                 count = api.forget(before=options.before, db=options.db)
         options.note(f"names forgotten: {count}")
-    return for_each_name(options.names, partial(api.forget, db=options.db))
+    with usage_errors():
+        db = connect(options.db)
+    with db:
+        return for_each_name(api.forget_in_pages(options.names, db), partial(api.forget, db=db))

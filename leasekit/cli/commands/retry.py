@@ -54,7 +54,7 @@ def retry(argv: Sequence[str]) -> int:
         db = connect(options.db)
     with db:
         if not options.same_reason:
-            return for_each_name(names, partial(api.retry, db=db))
+            return for_each_name(api.retry_in_pages(names, db), partial(api.retry, db=db))
         for name, reason in reasons.items():
             api.retry_if_given_up(name, reason, db)
     return 0

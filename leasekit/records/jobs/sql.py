@@ -77,7 +77,7 @@ RESULT_COLUMNS: Final = """
 CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error,
 job.epoch
 """
-FROM_JOB_AND_LEASE: Final = "FROM leases_queue AS job LEFT JOIN lease ON resource = name"
+FROM_JOB_AND_LEASE: Final = "FROM leases_queue AS job LEFT JOIN lease ON lease.resource = name"
 GET_RESULT: Final = f"SELECT {RESULT_COLUMNS} {FROM_JOB_AND_LEASE} WHERE name = {{name}}"
 GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {IS_SUPPORTED}"
 SET_REASON: Final = """
@@ -364,9 +364,13 @@ def with_prefix(query: Query, prefix: str | None) -> Query:
 
 
 IS_ABSORBED: Final = f"substr(lane, 1, {len(ABSORBED_LANE)}) = '{ABSORBED_LANE}'"
-DETACH: Final = (
-    f"UPDATE leases_queue SET lane = '{TASK_LANE}' WHERE name = {{name}} AND {IS_ABSORBED}"
-)
+# The caller appends a parenthesized list of names to these three.
+DETACH: Final = f"UPDATE leases_queue SET lane = '{TASK_LANE}' WHERE {IS_ABSORBED} AND name IN"
+LIST_JOBS: Final = f"SELECT {JOB_COLUMNS} FROM leases_queue WHERE name IN"
+LIST_LEASES: Final = f"""
+SELECT name, {LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name)
+{FROM_JOB_AND_LEASE} LEFT JOIN sink ON sink.resource = name WHERE name IN
+"""
 LIST_CANCELLABLE: Final = f"""
 SELECT name FROM leases_queue WHERE state IN ('open', 'given up', 'unknown') AND {IN_QUEUE}
 ORDER BY number
@@ -409,6 +413,14 @@ MARK_FINISHED: Final = f"""
 )
 {_OR_UPDATE_GENERATION}
 """
+# Also skips a job whose row is locked, so that no later statement has to wait for one.
+MARK_FINISHED_UNLESS_LOCKED: Final = MARK_FINISHED.replace("{for_update}", "{skip_locked}").replace(
+    _OR_UPDATE_GENERATION,
+    f"""AND (
+    EXISTS (SELECT 1 FROM leases_queue AS job WHERE job.name = {{each_name}} {{skip_locked}})
+    OR NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE job.name = {{each_name}})
+) {_OR_UPDATE_GENERATION}""",
+)
 MARK_COMPLETED_IN_RANGE: Final = f"""
 {_NEW_GENERATION}
 AND EXISTS (SELECT 1 FROM lease WHERE resource = {{each_name}} AND {_WAS_COMPLETED_IN_RANGE})

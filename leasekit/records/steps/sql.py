@@ -59,8 +59,8 @@ WHERE name = {{name}} AND {LACKS_RESULT} ORDER BY epoch DESC, step LIMIT 1
 """
 CLEAR_REPEATABLE_STEPS: Final = f"""
 UPDATE leases_effect AS effect SET state = 'cleared'
-WHERE name = {{name}} AND {LACKS_RESULT} AND may_repeat = 1
-"""
+WHERE {LACKS_RESULT} AND may_repeat = 1 AND name IN
+"""  # and a list
 
 # ---- Changing a step in one statement of PostgreSQL; see `leasekit.records.steps.compare_and_swap`
 
