@@ -69,8 +69,9 @@ if TYPE_CHECKING:
     from leasekit.holds.files.edit import HeldCopy, edit
     from leasekit.holds.held import Held, current
     from leasekit.holds.hold import hold
-    from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry, wake
+    from leasekit.queue.api import add, add_many, cancel, resolve, retry, wake
     from leasekit.queue.details import Details, StepStatus
+    from leasekit.queue.forgetting import forget
     from leasekit.queue.results import result
     from leasekit.queue.status import Job, Status, UnknownEffect, status
     from leasekit.queue.work import work
@@ -139,11 +140,10 @@ _LAZY_EXPORTS: Final = {
     **dict.fromkeys(("Held", "current"), "holds.held"),
     "hold": "holds.hold",
     **dict.fromkeys(("edit", "HeldCopy"), "holds.files.edit"),
-    **dict.fromkeys(
-        ("add", "add_many", "cancel", "forget", "resolve", "retry", "wake"), "queue.api"
-    ),
+    **dict.fromkeys(("add", "add_many", "cancel", "resolve", "retry", "wake"), "queue.api"),
     **dict.fromkeys(("history", "Event"), "records.events.reader"),
     **dict.fromkeys(("retention", "Retention"), "records.events.retention"),
+    "forget": "queue.forgetting",
     "result": "queue.results",
     **dict.fromkeys(("status", "Job", "Status", "UnknownEffect"), "queue.status"),
     **dict.fromkeys(("Details", "StepStatus"), "queue.details"),

@@ -128,7 +128,7 @@ class HandleTest(HandleTestCase):
             calls.append(may_continue.wait(TIMEOUT_SECONDS))
 
         async def add_and_cancel():
-            adds = [coroutines.add(str(number), db=self.handle) for number in range(count)]
+            adds = [coroutines.add(str(number), "other", db=self.handle) for number in range(count)]
             tasks = list(map(asyncio.create_task, adds))
             await asyncio.sleep(0)
             for task in tasks:

@@ -1,14 +1,17 @@
-"""A command that lists jobs and then changes them checks each one again in its transaction."""
+"""A command for many jobs changes them in order, and checks each one again in its transaction."""
 
+import sqlite3
 from contextlib import contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import GiveUp, add, cancel, forget, retry
+from leasekit import Done, GiveUp, add, cancel, forget, history, retry, status
 from leasekit.cli.commands import retry as retry_command
-from leasekit.records.jobs import transitions
+from leasekit.records.jobs import pages, transitions
 from leasekit.records.jobs.store import JobStore
+from leasekit.tasks import Tasks
 from tests.support.queues import QueueTestCase
+from tests.support.sqlite_only import sqlite_only
 
 
 @contextmanager
@@ -41,6 +44,62 @@ class BulkCommandTest(QueueTestCase):
         with after_first_call(JobStore, "list_remaining", change):
             self.assertEqual(retry(all=True), ["failed"])
         self.assertEqual(self.jobs("state"), [("cancelled",), ("done",), ("open",)])
+
+    def test_many_names_are_processed_in_order_up_to_the_first_error(self):
+        self.enterContext(mock.patch.object(pages, "PAGE_SIZE", 4))
+        names = list("zyxwvutsr")
+        early, late = names[:6], names[6:]
+        add(*names)
+        self.give_up("broken")
+        for wrong, error in ("missing", ValueError), (None, TypeError):
+            self.assertRaises(error, retry, *early, wrong, *late)
+            self.assertEqual([job.name for job in status().jobs if job.state == "given up"], late)
+        self.work(lambda held: None)
+        self.assertRaises(Done, retry, early[0], *late)
+        add("waiting")
+        self.assertRaisesRegex(ValueError, "'waiting'", forget, *early, "waiting", *late)
+        self.assertEqual({job.name for job in status(*names).jobs}, set(late))
+        self.assertRaisesRegex(ValueError, late[0], forget, late[0], *late)
+        self.assertEqual(forget(*late[1:]), len(late) - 1)
+
+    def test_many_names_share_a_transaction_and_each_gets_one_event(self):
+        task = Tasks().task(name="task")(lambda: None)
+        self.addCleanup(task._database.find().close)
+        names = ["a", "b", task.add(), task.add()]
+        add("a", "b")
+        for function, event in (retry, "retried"), (forget, "forgotten"):
+            for name in names:
+                cancel(name)
+            with mock.patch.multiple(JobStore, update=None, forget=None):
+                function(*names)
+            self.assertEqual([history(name)[-1].event for name in names], [event] * 4)
+        self.assertEqual(self.jobs(), [])
+
+    def test_name_that_is_given_twice_is_retried_once(self):
+        add("a", "b")
+        self.give_up("broken")
+        self.assertEqual(retry("a", "b", "a"), ["a", "b", "a"])
+        self.assertEqual([each.event for each in history("a")].count("retried"), 1)
+
+    def test_jobs_of_tasks_are_forgotten_in_order_up_to_the_first_error(self):
+        task = Tasks().task(name="task")(lambda: None)
+        self.addCleanup(task._database.find().close)
+        first, waiting, last = task.add(), task.add(), task.add()
+        cancel(first)
+        cancel(last)
+        self.assertRaisesRegex(ValueError, "unfinished", forget, first, waiting, last)
+        self.assertEqual(self.jobs("name"), [(waiting,), (last,)])
+
+    @sqlite_only
+    def test_names_before_one_that_the_database_refuses_are_forgotten(self):
+        add("a", "b", "c")
+        self.give_up("broken")
+        self.execute(
+            "CREATE TRIGGER refuse BEFORE DELETE ON leases_queue WHEN old.name = 'b' "
+            "BEGIN SELECT raise(ABORT, 'refused'); END"
+        )
+        self.assertRaisesRegex(sqlite3.IntegrityError, "refused", forget, "a", "b", "c")
+        self.assertEqual(self.jobs("name"), [("b",), ("c",)])
 
     def test_retry_for_one_reason_skips_the_jobs_that_no_longer_have_it(self):
         def change():

@@ -7,7 +7,7 @@ from typing import Final
 from leasekit.backends.pool import connect
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.options import NameOptions, add_prefix_option, create_parser, parse_duration
-from leasekit.queue import api
+from leasekit.queue import forgetting
 
 USAGE: Final = """\
 [--db PATH] [-q] [-v] [--before TIME]
@@ -60,11 +60,13 @@ def forget(argv: Sequence[str]) -> int:
     if options.before is not None or options.prefix:
         with usage_errors():
             if options.prefix:
-                count = api.forget_with_prefix(options.prefix, options.before, options.db)
+                count = forgetting.forget_with_prefix(options.prefix, options.before, options.db)
             else:
-                count = api.forget(before=options.before, db=options.db)
+                count = forgetting.forget(before=options.before, db=options.db)
         options.note(f"names forgotten: {count}")
     with usage_errors():
         db = connect(options.db)
     with db:
-        return for_each_name(api.forget_in_pages(options.names, db), partial(api.forget, db=db))
+        return for_each_name(
+            forgetting.forget_in_pages(options.names, db), partial(forgetting.forget, db=db)
+        )

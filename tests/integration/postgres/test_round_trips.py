@@ -4,7 +4,6 @@ python3 -m unittest tests.integration.postgres.test_round_trips
 """
 
 import os
-import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -21,9 +20,13 @@ from leasekit import (
     SchemaTooNew,
     ServerError,
     add,
+    cancel,
     connect,
+    forget,
     history,
+    retry,
     sql,
+    status,
     work,
 )
 from leasekit.backends.postgres.bulk import EXCLUDE_CHANGES
@@ -38,13 +41,14 @@ from leasekit.records.steps import store
 from leasekit.records.steps.model import Call, Caller
 from leasekit.sql import protocol
 from leasekit.sql.adapters.for_psycopg import PsycopgAdapter
+from leasekit.tasks import Tasks
 from tests.holds.effects.support import EffectTestCase
 from tests.integration.support.backend import (
     COUNT_LOCK_WAITERS,
     TERMINATE_CLIENTS,
     PostgresQueueTestCase,
 )
-from tests.integration.support.postgres import commit_reply_proxy
+from tests.integration.support.postgres import commit_reply_proxy, drop_unnoticed
 from tests.support.holds import TIMEOUT_SECONDS
 
 START_ATTEMPT = f"""
@@ -60,6 +64,8 @@ ADD_INTENT = """
 INSERT INTO leases_effect VALUES ('job', '{}', 'key', 'open', 1, 1, 0, 0, 0, 1, 'other')
 ON CONFLICT DO NOTHING
 """
+LOCK_JOB = "SELECT FROM leases_queue WHERE name = %s FOR UPDATE"
+COUNT_EXECUTIONS = "SELECT sum(generic_plans + custom_plans) FROM pg_prepared_statements"
 ENDINGS = (
     "UPDATE leases_queue SET state = 'given up'",
     "UPDATE sink SET fence = 2",
@@ -93,13 +99,6 @@ LIST_STORED = (
     "SELECT state, due, attempts, attempt_state, owner FROM leases_queue",
     "SELECT name, epoch, worker, kind, detail FROM leases_event ORDER BY number",
 )
-
-
-def drop_unnoticed(connection):
-    """Replace `Connection.has_input`."""
-    with socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
-        duplicate.shutdown(socket.SHUT_RDWR)
-    return False
 
 
 class RoundTripTestCase(PostgresQueueTestCase, EffectTestCase):
@@ -167,6 +166,42 @@ class AddTest(RoundTripTestCase):
         with mock.patch.object(Connection, "has_input", drop_unnoticed):
             self.assertEqual(self.add("job"), 1)
         self.assertEqual(self.jobs(), [("job", "open", 0)])
+
+
+class ManyNamesTest(RoundTripTestCase):
+    def test_waiting_for_one_job_locks_no_other(self):
+        def lock_others_once_blocked():
+            self.wait_until(lambda: self.query(COUNT_LOCK_WAITERS) == [(1,)])
+            # As a worker does that ends several attempts.
+            self.admin.execute("SELECT FROM leases_queue FOR UPDATE NOWAIT")
+
+        task = Tasks().task(name="task")(lambda: None)
+        self.addCleanup(task._database.find().close)
+        for function, state, is_task in product([retry, forget], ["cancelled", "done"], [0, 1]):
+            if (function, state) == (retry, "done"):
+                continue
+            self.execute("DELETE FROM leases_queue")
+            names = [task.add() if is_task else f"{function}{state}{n}" for n in range(3)]
+            add(*[] if is_task else names)
+            if state == "done":
+                work(lambda held: None)
+                self.execute("UPDATE leases_queue SET state = 'done'")
+            for name in names if state == "cancelled" else ():
+                cancel(name)
+            with ThreadPoolExecutor(1) as thread:
+                with self.admin.transaction():
+                    self.admin.execute(LOCK_JOB, [names[1]])
+                    call = thread.submit(function, *names)
+                    lock_others_once_blocked()
+                call.result()
+
+    def test_status_prepares_the_queries_of_many_names(self):
+        names = [f"job/{number}" for number in range(30)]
+        add(*names)
+        with connect() as db:
+            self.assertEqual(len(status(*names, db=db).jobs), len(names))
+            ((executions,),) = db._pool.read((COUNT_EXECUTIONS, {})).results[0]
+        self.assertGreaterEqual(executions, 8 * len(names))
 
 
 class EffectTest(RoundTripTestCase):

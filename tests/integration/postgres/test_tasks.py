@@ -93,14 +93,15 @@ class AddTest(PostgresTaskTestCase, test_adding.AddTest):
         """Call `instead` with the first try, whose reply is then lost."""
 
         def lose_reply(session, *query, original=PostgresSession._write_once):
+            patch.stop()
             instead(partial(original, session, *query))
             raise OutcomeUnknown
 
         task = self.define("task")
-        with (
-            mock.patch.object(PostgresSession, "_write_once", lose_reply),
-            mock.patch.object(PostgresSession, "_was_dropped", return_value=True),
-        ):
+        patch = mock.patch.object(PostgresSession, "_write_once", lose_reply)
+        patch.start()
+        self.addCleanup(patch.stop)
+        with mock.patch.object(PostgresSession, "was_dropped", return_value=True):
             return task.add()
 
     def test_add_that_was_lost_is_repeated(self):

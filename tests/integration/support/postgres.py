@@ -184,6 +184,13 @@ def spawn(count: int, work: Callable[..., None], barrier: Barrier, *args: str) -
                 child.join()
 
 
+def drop_unnoticed(connection):
+    """Replace `Connection.has_input`."""
+    with socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
+        duplicate.shutdown(socket.SHUT_RDWR)
+    return False
+
+
 @contextmanager
 def commit_reply_proxy(
     server: psycopg.ConnectionInfo,

@@ -13,7 +13,8 @@ from datetime import UTC, datetime, timedelta, timezone
 from unittest import mock
 
 from leasekit import JobConflict, Retry, add, cancel, coroutines, forget, result, status
-from leasekit.queue import api
+from leasekit.records import migrations
+from leasekit.records.jobs import adding
 from leasekit.tasks import Tasks
 from leasekit.testing import check_replay, reset, run_job
 from tests.queue.tasks.support import TaskTestCase
@@ -261,7 +262,7 @@ class AddTest(TaskTestCase):
 
         for module in "backends.pool", "queue.shared_threads":
             self.enterContext(mock.patch(f"leasekit.{module}.BUSY_TIMEOUT_SECONDS", 0.05))
-        self.enterContext(mock.patch.object(api, "add_jobs", fail_slowly))
+        self.enterContext(mock.patch.object(migrations, "prepare_queue", fail_slowly))
         for add_one in self.define("task").add_async, coroutines.add:
             self.calls.clear()
             errors = asyncio.run(add_all(add_one))
@@ -269,12 +270,12 @@ class AddTest(TaskTestCase):
             self.assertLess(len(self.calls), 20)
 
     def test_add_async_leaves_the_event_loop_free(self):
-        def add_jobs(*arguments, original=api.add_jobs):
+        def add_jobs(*arguments, original=adding.add_jobs):
             threads.append(threading.get_ident())
             return original(*arguments)
 
         threads = []
-        with mock.patch.object(api, "add_jobs", add_jobs):
+        with mock.patch.object(adding, "add_jobs", add_jobs):
             name = asyncio.run(self.define("task").add_async(1))
         self.assertEqual((self.jobs("name"), len(threads)), ([(name,)], 1))
         self.assertNotIn(threading.get_ident(), threads)
