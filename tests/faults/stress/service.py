@@ -28,8 +28,10 @@ import sys
 import threading
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 from typing import ClassVar
 
@@ -53,6 +55,7 @@ MAX_BACKOFF_MS = 100
 MAX_BACKLOG = 4 * SLOTS  # unstarted jobs per queue and producer; keeps the slots contended
 MAX_JOB_SECONDS = 0.2
 WEB_THREADS = 6  # the main thread, and more others than a handle has connections for
+BURST_CALLS = 8  # likewise
 STALL_POLL_SECONDS = 0.01
 NO_RESULT_ERRORS = leasekit.JobUnfinished, leasekit.JobFailed
 FAIL_FIRST = "fail first"  # in a payload, makes the job's first attempt fail
@@ -154,9 +157,10 @@ class ProducerWorkload(ClientWorkload):
             "text": "é'\"\\%s\n" * self.random.randrange(10),
         }
 
-    def request(self, queue, *, shares_payload=True):
+    def request(self, queue, *, shares_payload=True, max_jobs=4):
         """Log a request for new jobs. Return their payloads by name, and the other options."""
-        names = [self.unique_name("").replace("/", "_") for _ in range(self.random.randint(1, 4))]
+        count = self.random.randint(1, max_jobs)
+        names = [self.unique_name("").replace("/", "_") for _ in range(count)]
         shared = self.new_payload()
         jobs = {name: shared if shares_payload else self.new_payload() for name in names}
         priority = self.random.randint(-1, 1)
@@ -210,15 +214,37 @@ class WebWorkload(ProducerWorkload):
             self._read_result(self.random.choice(self._started[-2 * SLOTS :]))
 
     def add(self, queue):
-        jobs, options = self.request(queue, shares_payload=False)
-        names = self.repeat_until_added(
-            jobs, partial(leasekit.add_many, jobs, db=self._db, **options)
-        )
+        if self.chance(0.3):
+            names = self._add_concurrently(queue)
+        else:
+            jobs, options = self.request(queue, shares_payload=False)
+            names = self.repeat_until_added(
+                jobs, partial(leasekit.add_many, jobs, db=self._db, **options)
+            )
         self._added += names
         # A JobNotFound would mean that one connection does not see what another has committed.
         for name in self._added[-2 * SLOTS :]:
             self._read_result(name)
         return names
+
+    def _add_concurrently(self, queue):
+        """Add one job from each of several threads or coroutines, which can share a commit."""
+
+        def add_one(request, uses_coroutine):
+            jobs, options = request
+            ((name, payload),) = jobs.items()
+            function = coroutines.add if uses_coroutine else leasekit.add
+            add = partial(function, name, payload=payload, db=self._db, **options)
+            start.wait()
+            return self.repeat_until_added(
+                jobs, (lambda: asyncio.run(add())) if uses_coroutine else add
+            )
+
+        start = threading.Barrier(BURST_CALLS)
+        requests = [self.request(queue, max_jobs=1) for _ in range(BURST_CALLS)]
+        with ThreadPoolExecutor(BURST_CALLS) as threads:
+            added = threads.map(add_one, requests, cycle([False, False, True]))
+            return [name for names in added for name in names]
 
     def _read_result(self, name):
         with self.allow_outage("result"), suppress(*NO_RESULT_ERRORS):
