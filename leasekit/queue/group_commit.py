@@ -34,7 +34,7 @@ from leasekit.errors import ServerError
 from leasekit.records.jobs import adding
 from leasekit.records.jobs.new_jobs import NewJob
 from leasekit.util.threads import Wakeup, are_threads_greenlets, start_with_signals_blocked
-from leases import OutcomeUnknown, suppress_errors
+from leases import OutcomeUnknown, raise_if_interrupt, suppress_errors
 lazy from leasekit.queue.shared_threads import add_in_thread
 
 MAX_GROUP_JOBS: Final = 500
@@ -142,10 +142,13 @@ class GroupCommit:
             if len(self._waiting) == self._expected_count:
                 self._wakeup.set()
             return True
-        with suppress_errors(RuntimeError):
+        try:
             thread = threading.Thread(target=self._run, name="leasekit committer", daemon=True)
             start_with_signals_blocked(thread)
             return True
+        except RuntimeError as error:
+            raise_if_interrupt(error)
+            raise_if_interrupt(error.__context__ or error)  # which `Thread.start` can replace
         with suppress_errors(ValueError):  # another caller's thread has taken it
             self._waiting.remove(call)
             return False

@@ -3,8 +3,10 @@
 import asyncio
 import os
 import signal
+import sqlite3
 import sys
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -14,6 +16,7 @@ from unittest import mock
 from leasekit import JobConflict, SchemaTooNew, add, cancel, coroutines
 from leasekit.backends.base import MAX_BATCH_BYTES
 from leasekit.queue import group_commit
+from leasekit.records import migrations
 from leasekit.records.jobs import adding
 from leasekit.tasks import Tasks
 from leases import LeaseTable
@@ -28,7 +31,12 @@ from tests.support.groups import (
 )
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.inner_calls import call_at_each_point
-from tests.support.interrupts import Timeout, time_out_at_each_point, timing_out_on_sigint
+from tests.support.interrupts import (
+    Timeout,
+    time_out_at_each_point,
+    time_out_by_signal,
+    timing_out_on_sigint,
+)
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
@@ -202,6 +210,28 @@ class GroupTest(GroupTestCase):
         self.assertEqual(list(map("".join, self.groups)), ["ab", "c", "de", "f"])
         self.assertEqual(self.together(self.adding("g", payload="x" * (MAX_BATCH_BYTES - 2))), [1])
 
+    @sqlite_only
+    def test_delay_of_a_call_that_joins_an_open_transaction_starts_at_that_call(self):
+        def join_late(jobs, session, original=adding.add_group):
+            return original((self.clock.sleep(100) or job for job in jobs), session)
+
+        with mock.patch.object(adding, "add_group", join_late):
+            self.together(self.adding("a", delay=1), self.adding("b", delay=1))
+        (first,), (second,) = self.jobs("due")
+        self.assertGreaterEqual(second - first, 100_000)
+
+    @slow
+    @sqlite_only
+    def test_threads_do_not_wait_out_an_outage_again_after_their_group(self):
+        def fail_slowly(*_):
+            time.sleep(0.05)
+            raise sqlite3.OperationalError("database is locked")
+
+        self.handle._connections._outage._patience = 0.05
+        with mock.patch.object(migrations, "prepare_queue", side_effect=fail_slowly) as tries:
+            answers = self.together(*map(self.adding, "abc"))
+        self.assertEqual((answers, tries.call_count), ([sqlite3.OperationalError] * 3, 1))
+
     def test_lone_call_starts_no_thread(self):
         with mock.patch.object(threading.Thread, "start", side_effect=AssertionError):
             self.assertEqual([self.adding(name)() for name in "abcdefa"], [1] * 6 + [0])
@@ -250,6 +280,16 @@ class InterruptionTest(GroupTestCase):
     def test_signal_handler_can_add_during_a_call(self):
         for outcomes in call_at_each_point(self.add_new, self.add_new):
             self.assertEqual(outcomes[:2], (1, 1), outcomes.place)
+
+    def test_interrupt_that_the_start_of_the_thread_replaces_is_not_lost(self):
+        def start(_):
+            try:
+                time_out_by_signal()
+            finally:
+                raise RuntimeError("release unlocked lock")
+
+        with mock.patch.object(threading.Thread, "start", start):
+            self.assertRaises(Timeout, self.add_new)
 
     @requires_posix
     def test_interrupt_during_the_commit_changes_no_other_answer(self):

@@ -10,6 +10,7 @@ from unittest import mock
 import psycopg
 
 from leasekit import OutcomeUnknown, Unfit, add, coroutines, forget, sql
+from leasekit.backends.postgres.bulk import EXCLUDE_CHANGES
 from leasekit.backends.postgres.driver import Connection
 from leasekit.backends.postgres.session import PostgresSession
 from leasekit.queue.group_commit import MAX_SERVER_JOB_BYTES
@@ -34,10 +35,24 @@ class GroupTest(test_group_commit.GroupTest, PostgresQueueTestCase):
     def test_blocked_name_in_a_group_delays_only_its_own_call(self):
         with psycopg.connect(self.url) as connection:
             sql.add(connection, "b")
+            self.handle._connections._outage._patience = 0  # as after a long wait for the committer
             with calling_together(self.handle, *map(self.adding, "abc")) as (a, blocked, c):
                 self.assertEqual((a.result(2), c.result(2), blocked.done()), (1, 1, False))
                 connection.commit()
                 self.assertEqual(blocked.result(TIMEOUT_SECONDS), 0)
+
+    def test_names_are_inserted_in_order(self):
+        self.together(*map(self.adding, "cab"))
+        self.assertEqual(self.names(), ["a", "b", "c"])
+
+    def test_group_waits_for_a_bulk_change(self):
+        with psycopg.connect(self.url) as connection:
+            connection.execute(EXCLUDE_CHANGES)
+            with calling_together(self.handle, self.adding("a")) as (call,):
+                self.wait_until(lambda: call.done() or self.add_alone.called)
+                self.assertEqual(self.names(), [])
+                connection.rollback()
+                self.assertEqual(call.result(TIMEOUT_SECONDS), 1)
 
     def test_blocked_lone_calls_do_not_delay_the_others(self):
         with ThreadPoolExecutor(12) as threads, psycopg.connect(self.url) as connection:

@@ -108,15 +108,18 @@ class UniqueTest(TaskTestCase):
         self.tasks.work()
         self.assertEqual(self.states(), ["done", "done", "cancelled"])
 
-    def test_absorbed_job_that_is_retried_does_not_wait_for_the_backoff(self):
+    def test_absorbed_jobs_that_are_retried_do_not_wait_for_the_backoff(self):
         task = self.define(
             "task", action=lambda held: held.name == first and fail(held), unique=True, backoff=60
         )
-        first, second = task.add(), task.add()
+        first, *absorbed = (task.add() for _ in range(4))
         self.work_now()
-        retry(second)
+        retry(absorbed[0])
         self.work_now()
-        self.assertEqual(self.states(), ["open", "done"])
+        self.assertEqual(self.states(), ["open", "done", "open", "open"])
+        retry(*absorbed[1:])
+        self.work_now()
+        self.assertEqual(self.states(), ["open", "done", "done", "done"])
 
     def test_burst_is_unknown_until_its_run_is_resolved(self):
         def call(held):

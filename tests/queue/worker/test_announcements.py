@@ -14,6 +14,7 @@ from leasekit.backends.urls import locate
 from leasekit.queue.worker import loop
 from leasekit.queue.worker.polling import MAX_FALSE_ALARMS, Poller
 from leasekit.util.threads import wait_until_readable
+from tests.support.groups import without_room
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
 NEVER_SECONDS = 2 * TIMEOUT_SECONDS
@@ -82,6 +83,9 @@ class AnnouncementTest(HoldTestCase):
         with self.worker(self.work_inline):
             self.assert_starts("one", lambda: add("one"))
             self.assert_starts("batch", lambda: add_many({"one": None, "batch": 1}))
+            with connect() as db, without_room():
+                add(db=db)
+                self.assert_starts("grouped", lambda: add("grouped", db=db))
             self.assert_starts("delayed", lambda: wake("delayed"))
             self.assert_starts("cancelled", lambda: retry("cancelled"))
 
