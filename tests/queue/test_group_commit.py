@@ -288,7 +288,7 @@ class InterruptionTest(GroupTestCase):
             finally:
                 raise RuntimeError("release unlocked lock")
 
-        with mock.patch.object(threading.Thread, "start", start):
+        with mock.patch.object(group_commit, "start_with_signals_blocked", start):
             self.assertRaises(Timeout, self.add_new)
 
     @requires_posix
