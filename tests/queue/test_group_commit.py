@@ -273,6 +273,8 @@ class InterruptionTest(GroupTestCase):
 
     @slow
     def test_interrupted_caller_leaves_nothing_behind(self):
+        start = threading.Thread.start  # the mask would defer the test's signal
+        self.enterContext(mock.patch.object(group_commit, "start_with_signals_blocked", start))
         for place in time_out_at_each_point(self.add_new):
             self.assertEqual(self.add_new(), 1, place)
 
