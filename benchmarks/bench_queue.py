@@ -14,6 +14,7 @@ parts (default: all):
   service        `add`, `work` and `result` for each job, relative to huey and procrastinate
   limit          the same path with a time limit, relative to one without
   tasks          a task's `add` and run relative to a plain job's, and many jobs behind one lock
+  concurrent     threads and coroutines add tasks, and 8 slots run them, beside huey and pgqueuer
   huey           throughput without results, relative to huey and litequeue, with 1 and 8 processes
   threads        throughput relative to huey, with 8 threads in one process
   procrastinate  throughput relative to procrastinate on PostgreSQL, at concurrency 8
@@ -32,13 +33,15 @@ parts (default: all):
   log            time to look up one name, in a large history relative to a small one
 
 The jobs are empty, so only the cost of the queue is measured. `threads` and `procrastinate` also
-run jobs that sleep for 5 and 50 ms. Every queue syncs its commits to disk. The candidates run in
+run jobs that sleep for 5 and 50 ms, and `concurrent` for 5 ms. Every queue syncs its commits to
+disk. On SQLite, `concurrent` runs again with 1 ms added to each sync. The candidates run in
 alternating rounds, and each result is the median of the rounds, followed by their range.
 Measurements whose requirements are missing are reported and skipped.
 
 --first-case shortens these parts:
   service, latency, calls  to SQLite
   tasks                    to SQLite
+  concurrent               to SQLite on the normal disk
   huey                     to one process
   threads, procrastinate   to empty jobs
   pgqueuer, steps, idle    to a direct connection
@@ -60,6 +63,7 @@ from typing import Final
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.queue_calls import compare_calls, compare_producers
+from benchmarks.queue_concurrent import compare_concurrent_callers
 from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
 from benchmarks.queue_pgqueuer import compare_idle_load, compare_pgqueuer
@@ -81,6 +85,7 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "service": compare_services,
     "limit": measure_limit,
     "tasks": measure_tasks,
+    "concurrent": compare_concurrent_callers,
     "huey": compare_processes,
     "threads": compare_threads,
     "procrastinate": compare_procrastinate,
@@ -176,7 +181,8 @@ def parse_arguments() -> argparse.Namespace:
         type=int,
         metavar="N",
         help=f"jobs per run (default: {FULL.throughput_jobs}; "
-        f"{FULL.scaling_jobs} for folder and backlog; the slower cases of history run a fraction)",
+        f"{FULL.scaling_jobs} for concurrent, folder and backlog; "
+        "the slower cases of history run a fraction)",
     )
     parser.add_argument("--folder", help="data directory (default: the temporary directory)")
     parser.add_argument(
