@@ -125,11 +125,7 @@ def _result(db: leasekit.Database) -> Iterator[Call]:
 
 
 def _with_handle(case: Callable[[leasekit.Database], AbstractContextManager[Call]]) -> Case:
-    def start(address: str) -> AbstractContextManager[Call]:
-        leasekit.add(db=(handle := _handle(address)))  # which connects it
-        return case(handle)
-
-    return start
+    return lambda address: case(_handle(address))
 
 
 CASES: Final[dict[str, Case]] = {
