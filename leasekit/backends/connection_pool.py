@@ -117,7 +117,7 @@ class ConnectionPool(Lender[LazySession]):
     ) -> None:
         super().__init__(partial(LazySession, backend, timeout_seconds), size)
         self._outage = LatestOutage(patience)
-        self._taken_out: LazySession | None = None
+        self._taken_out: tuple[int, LazySession] | None = None  # with its process ID
 
     def run[Result](self, operation: Callable[[LazySession], Result]) -> Result:
         """Call `operation` with a connection. A caller that cannot wait may get an extra one."""
@@ -147,20 +147,24 @@ class ConnectionPool(Lender[LazySession]):
             loan.close()
 
     def take_out(self) -> LazySession | None:
-        """Remove an idle connection that is open, for a hold. Nothing waits for its return.
+        """Remove an idle connection for a hold, which may have to open it. Nothing waits for it.
 
         Only one is out at a time, because the other holds of a thread can share a connection.
         """
         for lent in self.borrow(waits=False):
-            if lent and lent[0].is_open() and self._taken_out is None:
-                self._taken_out, lent[0] = lent[0], self._create()
-                return self._taken_out
+            taken_out = self._taken_out
+            if lent and (taken_out is None or taken_out[0] != os.getpid()):
+                connection = self._create()
+                if lent[0].is_open():
+                    connection, lent[0] = lent[0], connection
+                self._taken_out = os.getpid(), connection
+                return connection
         return None
 
     def put_back(self, connection: LazySession, *, is_sound: bool) -> None:
         """Return the result of `take_out`. Close it if the pool is full or has been closed."""
         for lent in self.borrow(self._size, waits=False):
-            if self._taken_out is connection:
+            if self._taken_out == (os.getpid(), connection):
                 self._taken_out = None
                 lent.sort(key=LazySession.is_open)
                 if is_sound and lent and not lent[0].is_open():

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import itertools
 import os
 import sqlite3
 import sys
@@ -201,12 +202,17 @@ class FileTest(HandleTestCase):
             self.assertEqual(self.files(), ["jobs.db"])
 
     def test_only_the_master_of_uwsgi_closes_the_file_after_each_call(self):
-        add()  # imports its modules, which the patch would otherwise remove
-        for worker_id in 0, 1:
+        def hold_briefly(name, db):
+            run_empty_block(leasekit.hold(name, db=db))
+
+        add()  # these import their modules, which the patch would otherwise remove
+        hold_briefly("name", None)
+        for worker_id, call in itertools.product((0, 1), (add, hold_briefly)):
             uwsgi = mock.Mock(**{"worker_id.return_value": worker_id, "mule_id.return_value": 0})
             with mock.patch.dict(sys.modules, uwsgi=uwsgi):
-                add("job", db=self.handle)
+                call("job", db=self.handle)
             self.assertEqual("jobs.db-wal" in self.files(), bool(worker_id))
+            self.handle.close()
 
     def test_reading_leaves_another_programs_database_alone(self):
         with closing(sqlite3.connect(self.db)) as connection:

@@ -20,6 +20,7 @@ from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.pool import POOL_SIZE
 from leasekit.backends.shared_session import SharedSession
 from leasekit.backends.urls import locate, locate_pooled
+from leasekit.errors import ServerBusy
 from tests.backends.support import HandleTestCase, on_other_thread
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.inner_calls import call_at_each_point
@@ -341,6 +342,27 @@ class HoldTest(PoolTestCase):
         self.assertFalse(self.kept.is_usable())
         self.assertRaises(Done, run_empty_block, self.hold())
         self.assertIs(self.pooled.call(identity), self.kept)
+
+    def test_holds_alone_keep_a_connection_open(self):
+        self.handle.close()
+        with self.hold() as held:
+            first = self.session_of(held)
+        with self.hold() as held:
+            self.assertIs(self.session_of(held), first)
+
+    def test_connection_that_opens_after_an_outage_is_kept(self):
+        self.handle.close()
+        outage = [ServerBusy("it is starting")]
+
+        def open_session(connection, open_session=LazySession.open):
+            if outage:
+                raise outage.pop()
+            return open_session(connection)
+
+        with mock.patch.object(LazySession, "open", open_session), self.hold(wait=5) as held:
+            session = self.session_of(held)
+        self.assertEqual(outage, [])
+        self.assertIs(self.pooled.call(identity), session)
 
     def test_hold_opens_its_own_connection_if_none_is_idle_or_its_ttl_is_short(self):
         with self.lending(self.pooled.call, POOL_SIZE) as sessions, self.hold() as held:

@@ -46,6 +46,20 @@ for ending in "pass", "db.close()", "del db":
     assert os.wait()[1] == 0
 assert use_handle("after") == parents
 """
+HOLDS_IN_CHILD = """
+import os, leasekit
+db = leasekit.connect()
+
+def find_session(name):
+    with leasekit.hold(name, db=db) as held:
+        return held._gate.session.owner_session
+
+with leasekit.hold("parent", db=db) as held:
+    if os.fork() == 0:
+        parents = held._gate.session.owner_session
+        os._exit(not find_session("a") is find_session("b") is not parents)
+    assert os.wait()[1] == 0
+"""
 
 
 class HandleTest(test_handle.HandleTest, PostgresQueueTestCase):
@@ -76,7 +90,8 @@ class LendingTest(test_pool.LendingTest, PostgresQueueTestCase):
 
 
 class HoldTest(test_pool.HoldTest, PostgresQueueTestCase):
-    pass
+    def test_child_that_is_forked_during_a_hold_keeps_its_own_connection(self):
+        self.check_program(HOLDS_IN_CHILD)
 
 
 class SharedSessionTest(test_pool.SharedSessionTest, PostgresQueueTestCase):
