@@ -16,7 +16,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from leasekit import Cancelled, GiveUp, LeaseLost, add, cancel, forget, history, hold, status, work
 from leasekit.backends.retry import is_transient
 from leasekit.backends.shared_session import SharedSession
-from leasekit.errors import SchemaTooNew, ServerError
+from leasekit.errors import SchemaTooNew, ServerError, Superseded
 from leasekit.holds.held import gate_of
 from leasekit.sql import coroutines, fence, record_once
 from tests.integration.drivers import test_sql_drivers, test_sql_postgres
@@ -166,6 +166,29 @@ class AsyncpgTest(OneConnectionMixin, PostgresMixin, test_sql_drivers.AsyncSessi
 
 class DjangoTest(OneConnectionMixin, PostgresMixin, test_sql_drivers.DjangoOnPostgresTest):
     pass
+
+
+class TokenTest(PostgresMixin, PostgresApplicationMixin, SqlTestCase):
+    def test_holder_notices_that_its_row_was_deleted(self):
+        with self.hold() as earlier:
+            self.app.call("seal", earlier)
+        with self.losing_hold() as held:
+            self.app.write(held, "first")
+            with self.app.begin():
+                self.app.execute("DELETE FROM leases_fence")
+            self.assertRaises(Superseded, self.app.write, held, "second")
+        self.assertEqual(self.items(), ["first"])
+
+    def test_token_is_stored_only_after_the_lease_is_confirmed(self):
+        def read_token(*_):
+            tokens.extend(self.app.connection.execute("SELECT token FROM leases_fence"))
+
+        tokens = []
+        with self.hold() as held, mock.patch("leasekit.sql.protocol._confirm", read_token):
+            self.expire_leases()  # so that only the lease database can confirm it
+            self.app.call("seal", held)
+        self.assertEqual(tokens, [(0,)])
+        self.assertNotEqual(self.committed("SELECT token FROM leases_fence"), tokens)
 
 
 class ConcurrentFencesTest(PostgresMixin, PostgresApplicationMixin, SqlTestCase):

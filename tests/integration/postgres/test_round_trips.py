@@ -23,6 +23,7 @@ from leasekit import (
     add,
     connect,
     history,
+    hold,
     sql,
     work,
 )
@@ -272,17 +273,24 @@ class EffectTest(RoundTripTestCase):
 
 
 class FenceTest(RoundTripTestCase):
-    def test_fence_takes_three_trips_in_the_lease_database_and_two_in_another(self):
+    def test_each_fence_takes_two_trips_in_the_lease_database(self):
+        sql.create_tables(self.admin)
+        counts = []
+        for _ in "a new row", "the row of another holder":
+            with hold("recurring") as held:
+                for _ in "first", "later":
+                    with self.admin.transaction():
+                        counts.append(self.count_trips(sql.fence, self.admin, held))
+        self.assertEqual(counts, [2] * 4)
+
+    def test_later_fence_takes_two_trips_in_another_database(self):
         self.admin.execute(f"CREATE DATABASE {self.schema}")
         self.addCleanup(self.admin.execute, f"DROP DATABASE {self.schema}")
-        counts = []
         with self.hold() as held, psycopg.connect(dbname=self.schema, autocommit=True) as other:
-            for connection in self.admin, other:
-                sql.create_tables(connection)
-                sql.seal(connection, held)
-                with connection.transaction():
-                    counts.append(self.count_trips(sql.fence, connection, held))
-        self.assertEqual(counts, [3, 2])
+            sql.create_tables(other)
+            sql.seal(other, held)
+            with other.transaction():
+                self.assertEqual(self.count_trips(sql.fence, other, held), 2)
 
     def test_lease_that_is_claimed_again_during_the_lock_needs_no_second_connection(self):
         async def lock_slowly(adapter, gate, enclosing, lock=protocol.lock_fence):
