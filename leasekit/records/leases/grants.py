@@ -21,13 +21,13 @@ if TYPE_CHECKING:  # it needs a driver
     from leasekit.backends.postgres.session import PostgresSession
 
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
-READ_LEASE: Final = "{frequent} " + GET_LEASE  # `fence` reads it for each transaction
+READ_LEASE: Final = "{frequent} " + GET_LEASE  # for each hold, and each fenced transaction
 LOCK_SINK: Final = "SELECT fence, epoch, seq, value FROM sink WHERE resource = {name} {for_update}"
 FROM_NAME: Final = """
 FROM (SELECT 1) AS only_row
 LEFT JOIN lease ON lease.resource = {name} LEFT JOIN sink ON sink.resource = {name}
 """
-GET_LEASE_AND_FENCE: Final = f"""
+GET_LEASE_AND_FENCE: Final = f"""{{frequent}}
 SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), result,
     coalesce(fence, 0), {statements.FLOOR} {FROM_NAME}
 """
@@ -100,7 +100,7 @@ def release(session: Session, lease: Lease, ending: NewEvent | None) -> None:
         elif recorder and ending:
             recorder.add(transaction, [ending])
 
-    transact(session, [(GET_LEASE, {"name": lease.resource})], apply)
+    transact(session, [(READ_LEASE, {"name": lease.resource})], apply)
 
 
 def _parse(resource: str, results: list[list[Row]]) -> tuple[LeaseRow, SinkRow, int]:
