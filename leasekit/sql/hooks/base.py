@@ -66,13 +66,19 @@ def wrap(ending: Ending, target: Any, name: str, around: Around, *, is_async: bo
 
 
 def _unwrap(target: Any, name: str, wrapper: _Wrapper) -> None:
-    """Two holders can have wrapped the method, and can finish in either order."""
+    """Several transactions can have wrapped the method, and can finish in any order."""
     wrapper.is_removed = True
     while isinstance(outermost := vars(target).get(name), _Wrapper) and outermost.is_removed:
         if outermost.is_own:
             setattr(target, name, outermost.method)
         else:
             delattr(target, name)
+    outer = outermost
+    while isinstance(outer, _Wrapper) and isinstance(inner := outer.method, _Wrapper):
+        if inner.is_removed:  # in a loop, the next transaction's wrapper always covers it
+            outer.is_own, outer.method = inner.is_own, inner.method
+        else:
+            outer = inner
 
 
 def has_failed(driver: object) -> bool:

@@ -4,6 +4,7 @@ python3 -m unittest tests.integration.drivers.test_sql_endings
 """
 
 import asyncio
+import traceback
 from contextlib import suppress
 from unittest import mock
 
@@ -116,6 +117,20 @@ class PsycopgTest(ServerContract, EndingContract, EndingTestCase):
             begin_step(PsycopgApplication(connection := pool.getconn()), held)
             with self.assertLogs("psycopg.pool"):
                 pool.putconn(connection)
+
+    def test_hooks_of_earlier_transactions_do_not_accumulate(self):
+        def measure_stack(_):
+            depths.append(len(traceback.extract_stack()))
+
+        depths = []
+        self.app.connection.add_notice_handler(measure_stack)
+        with self.hold(once=True) as held:
+            for step in "abcd":
+                begin_step(self.app, held, step)
+                self.app.execute("DO $$ BEGIN RAISE NOTICE ''; END $$")
+                self.app.end("commit")  # whose hooks stay until the next `fence` has its own
+        self.assertEqual(depths, depths[:1] * 4)
+        self.assertNotIn("wait", vars(self.app.connection))
 
     def test_release_without_a_hook_is_refused(self):
         with mock.patch.object(psycopg.Connection, "close"):
