@@ -31,6 +31,8 @@ class RequiredActs:
         self._earlier = earlier
         self._acts: dict[str, Act] = {}
         self._missing: set[str] = set()  # required, and not reached
+        # The stored acts that were missing when one was last required, sorted on demand.
+        self._newest_first: list[str] | None = None
         self._reached: set[str] = set()
         self._accepted: set[str] = set()  # the digests of steps
         self._with_departure: set[str] = set()
@@ -65,6 +67,7 @@ class RequiredActs:
     def _require(self, steps: Iterable[str]) -> None:
         for step in steps:
             if step not in self._reached and digest(step) not in self._accepted:
+                self._newest_first = None
                 self._missing.add(step)
 
     # ---- What the holder does
@@ -152,12 +155,17 @@ class RequiredActs:
 
     def precedes_missing(self, step: str) -> bool:
         """Return whether acts are missing, and none is known to be before a step or inside it."""
+        inside = self.list_possibly_inside(step)
         with self._lock:
-            missing = self._missing.copy()
-        if not missing or not missing.isdisjoint(self.list_possibly_inside(step)):
-            return False
-        start, stored = self._order(step), missing & self._earlier.keys()
-        return all(self._order(act) > start for act in stored)
+            missing = self._missing
+            if not missing or not missing.isdisjoint(inside):
+                return False
+            if (stored := self._newest_first) is None:
+                stored = sorted(missing & self._earlier.keys(), key=self._order, reverse=True)
+                self._newest_first = stored
+            while stored and stored[-1] not in missing:
+                stored.pop()
+            return not stored or self._order(stored[-1]) > self._order(step)
 
     def list_possibly_inside(self, step: str) -> list[str]:
         """Return the acts that a step's function can have called, at any depth."""

@@ -3,12 +3,15 @@
 import asyncio
 import inspect
 import sys
+import unittest
 from contextlib import nullcontext, suppress
+from types import SimpleNamespace
 from unittest import mock
 
 from leasekit import GiveUp, NotPerformed, Retry, add, resolve, retry
 from leasekit.agents import current, tool
 from leasekit.holds.effects import replay_rule
+from leasekit.holds.effects.required_acts import RequiredActs
 from tests.holds.effects.support import RuleTestCase, allow_skipping, catching, crash
 
 
@@ -195,3 +198,31 @@ class PassedRefusalTest(RuleTestCase):
                 with outcome, self.hold(name):
                     self.follow(["a", self.refused("b"), "c"])
                 self.assertNotIn("b", self.calls)
+
+
+class OrderTest(unittest.TestCase):
+    def setUp(self):
+        self.steps = [str(number) for number in range(100)]
+        self.ordered = []  # the steps whose order was looked up
+        self.acts = RequiredActs({step: self.stored(step) for step in self.steps})
+
+    def stored(self, step):
+        def order():
+            self.ordered.append(step)
+            return 1, int(step)
+
+        return SimpleNamespace(order=order, may_have_unplaced_acts=bool)
+
+    def test_refusals_do_not_each_scan_the_missing_acts(self):
+        refusals, acts = self.steps[::2], self.steps[1::2]
+        self.acts.require(acts)
+        for refusal, act in zip(refusals, acts, strict=True):
+            self.assertTrue(self.acts.precedes_missing(refusal))
+            self.acts.reach([act])
+        self.assertLess(len(self.ordered), 2 * len(self.steps))
+
+    def test_act_that_is_required_later_counts(self):
+        self.acts.require(["3"])
+        self.assertTrue(self.acts.precedes_missing("2"))
+        self.acts.require(["1"])
+        self.assertFalse(self.acts.precedes_missing("2"))
