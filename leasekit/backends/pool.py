@@ -42,9 +42,11 @@ def connect(db: DatabaseArgument = None) -> Database:
 
     The handle connects on first use, so it can be created when a module is imported. Threads and
     asyncio tasks can share it, and take turns on at most four connections. It replaces any that
-    the server has closed. One hold at a time can take an idle connection for its block. Other
-    holds and workers open their own, and so does a process that inherits or unpickles the handle.
-    A pickled handle includes any password in the URL.
+    the server has closed. Concurrent calls of `add` with one name each share a commit.
+
+    One hold at a time can use one of the handle's connections for its block. Other holds and
+    workers open their own, and so does a process that inherits or unpickles the handle. A pickled
+    handle includes any password in the URL.
 
     Args:
         db: Database path or URL. Defaults to the current value of the `LEASES_DB` environment
@@ -132,7 +134,7 @@ class PooledBackend:
         try:
             return self.pool.run(operation)
         finally:
-            if "uwsgi" in sys.modules and not self.is_server and _is_uwsgi_master():
+            if is_uwsgi_master() and not self.is_server:
                 self.pool.close()
 
     def _can_open_file(self) -> bool:
@@ -148,10 +150,12 @@ def close_handles(address: str) -> None:
             backend.pool.close()
 
 
-def _is_uwsgi_master() -> bool:
+def is_uwsgi_master() -> bool:
     """Return whether this process will fork without Python's hooks."""
-    uwsgi = sys.modules["uwsgi"]  # which can also be a module of the application
-    return hasattr(uwsgi, "worker_id") and not uwsgi.worker_id() and not uwsgi.mule_id()
+    uwsgi = sys.modules.get("uwsgi")  # which can also be a module of the application
+    if uwsgi is None or not hasattr(uwsgi, "worker_id"):
+        return False
+    return not uwsgi.worker_id() and not uwsgi.mule_id()
 
 
 def _close_before_fork() -> None:

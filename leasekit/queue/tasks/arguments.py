@@ -223,5 +223,5 @@ class TaskSignature:
 
 def _is_same(argument: object, default: object) -> bool:
     with suppress_errors(TypeError, ValueError):  # a default need not be JSON
-        return digest(argument) == digest(default)
+        return default is not Parameter.empty and digest(default) == digest(argument)
     return False

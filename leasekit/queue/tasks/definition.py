@@ -34,8 +34,8 @@ class Definition(NamedTuple):
     def new_options(self, arguments: Mapping[str, object], origin: str | None) -> JobOptions:
         """Return those of a job. Raise TypeError or ValueError if it cannot be stored."""
         payload = self.signature.encode(arguments)
-        lock = self.find_lock(arguments)
         key = self._find_key(arguments) if self.is_unique else None
+        lock = self.find_lock(arguments, key=key)
         return JobOptions(self.queue, self.priority, 0, payload, self.name, lock, origin, key)
 
     def new_run(self, name: str) -> NewJob:
@@ -47,12 +47,14 @@ class Definition(NamedTuple):
         """Return whether `find_lock` can return one."""
         return bool(self.signature.lock or self.is_unique or self.timetable)
 
-    def find_lock(self, arguments: Mapping[str, object], job_name: str = "") -> str | None:
+    def find_lock(
+        self, arguments: Mapping[str, object], job_name: str = "", *, key: str | None = None
+    ) -> str | None:
         """Return a job's lock. The task's own also keeps equal jobs and scheduled runs apart."""
         if self.signature.lock:
             return self.signature.find_lock(arguments)
         if self.is_unique:
-            return shorten_lock(f"unique {self.name} {self._find_key(arguments)}")
+            return shorten_lock(f"unique {self.name} {key or self._find_key(arguments)}")
         if job_name and self.timetable and generated_names.is_scheduled(job_name):
             return shorten_lock(f"schedule of {self.name} in {self.queue}")
         return None
