@@ -292,5 +292,5 @@ _by_handle: Final[WeakKeyDictionary[Database, dict[int, GroupCommit]]] = WeakKey
 
 def group_commit_of(db: Database) -> GroupCommit:
     """Return the object through which this process adds single jobs with a handle."""
-    by_pid, pid = _by_handle.setdefault(db, {}), os.getpid()
+    by_pid, pid = _by_handle.get(db) or _by_handle.setdefault(db, {}), os.getpid()
     return by_pid.get(pid) or by_pid.setdefault(pid, GroupCommit(locate_pooled(db)))
