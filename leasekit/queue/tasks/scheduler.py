@@ -58,7 +58,7 @@ class Scheduler:
         selection = self._settings.selection
         template, parameters = (
             selection.adapt(sql.HAS_EARLY_JOB),
-            {**selection.parameters, **self._start},
+            {**selection.parameters, "digest": selection.digest, **self._start},
         )
         return self._must_add or any(
             session.poll((template, {**parameters, "queue": queue}))

@@ -1,10 +1,10 @@
 """Choose the jobs that a worker claims, from the rows that its transaction has locked."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import MAX_BATCH_BYTES, Row, Snapshot, Transaction, with_list
+from leasekit.backends.base import MAX_BATCH_BYTES, Row, Transaction, with_list
 from leasekit.records import schema
 from leasekit.records.events.model import NewEvent
 from leasekit.records.jobs import sql
@@ -18,6 +18,7 @@ lazy from leasekit.records.tasks.locks import Locks
 
 ADMIT_ALL: Final = Admission()
 MAX_LOOKAHEAD: Final = 256  # rows
+_DUE_COLUMN: Final = 7  # of LOCK_NEXT_JOBS
 
 
 class SearchAction(Enum):
@@ -40,6 +41,8 @@ class Search(NamedTuple):
     expired: frozenset[LeaseRow] = frozenset()  # the leases that CHECK_STANDBYS has seen expired
     skipped_count: int = 0  # of the jobs that the latest claim found; the next reads as many more
     refused: frozenset[str] = frozenset()  # the jobs for which the worker last made room
+    # By queue, those that it has seen of the lanes that `leasekit.records.tasks.unserved` explains.
+    lanes: Mapping[str, Sequence[str]] = frozendict()
 
     def postpone(
         self, found: Sequence[JobRecord], locks: Locks | None, now: int, *, has_standbys: bool
@@ -94,9 +97,14 @@ class ClaimRequest(NamedTuple):
         return self.selection.rules_for(job).max_attempts
 
 
-def find_refused(request: ClaimRequest, next_jobs: Snapshot) -> JobRecord | None:
+def merge_lanes(found: Sequence[list[Row]], count: int) -> list[Row]:
+    """Return the rows that a search for `count` jobs would find if the lanes were one."""
+    rows = (row for each in found for row in each)
+    return sorted(rows, key=lambda row: (-row[_DUE_COLUMN], row))[:count]
+
+
+def find_refused(request: ClaimRequest, rows: list[Row], now: int) -> JobRecord | None:
     """Return the first job of a queue if it has to wait, as its claim would store it."""
-    now, (rows,) = next_jobs
     jobs = (_parse_candidate(row, "").job for row in sorted(rows))
     first = next((job for job in jobs if job.name not in request.excluded), None)
     if first is None or first.due:  # a delayed job has no rank until it is promoted
@@ -125,7 +133,8 @@ def take_turns(
 
 def _parse_candidate(row: Row, queue: str) -> Candidate:
     _rank, _since, _number, payload_bytes, payload = row[:5]
-    job, (floor,) = parse_job(row[5:])
+    job, others = parse_job(row[5:])
+    floor = others[0]
     return Candidate(job._replace(floor=floor) if floor else job, payload_bytes, payload, queue)
 
 

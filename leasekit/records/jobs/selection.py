@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
+lazy import hashlib
 
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.new_jobs import NewJob
@@ -27,12 +28,15 @@ class Selection:
         has_tasks: Whether the worker serves tasks. If so, it serves no plain job.
         profile: A digest of the worker's queues and tasks. Workers with the same one can run the
             same jobs.
+        task_list: The names of its tasks, for IS_LISTED_TASK.
+        digest: A digest of those names alone; see `leasekit.records.tasks.unserved`.
         parameters: Those that select the jobs in a template that `adapt` has returned.
     """
 
     def __init__(self, rules: Mapping[str | None, JobRules], profile: str = "") -> None:
         self.rules = rules
         self.profile = profile
+        self.task_list = self.digest = ""
         self.has_tasks = None not in rules
         self.parameters: dict[str, str | int] = {"lane": sql.PLAIN_LANE}
         self._max_attempts = "{max_attempts}"
@@ -44,11 +48,9 @@ class Selection:
 
     def _select_tasks(self) -> None:
         """List the tasks in one text for each limit, because a parameter each would be slower."""
-        self.parameters = {
-            "lane": sql.TASK_LANE,
-            "last_lane": sql.LAST_LANE,
-            "profile": self.profile,
-        }
+        self.task_list = sql.TASK_SEPARATOR.join(["", *sorted(map(str, self.rules)), ""])
+        self.digest = hashlib.sha256(self.task_list.encode()).hexdigest()[:16]
+        self.parameters = {"lane": sql.TASK_LANE, "profile": self.profile}
         lists: dict[int, str] = {}
         for task, rules in self.rules.items():
             limit = min(rules.max_attempts, LARGEST)

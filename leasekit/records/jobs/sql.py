@@ -169,13 +169,15 @@ WHERE job.name = old.name AND {_LEASE_AND_INTENT} = (old_epoch, old_deadline, op
 # has become due, the worker *promotes* all such jobs to ready, and searches again.
 #
 # A queue's *lanes* keep the jobs apart that a search must not read: plain jobs, the jobs of tasks,
-# those that wait for each lock, those that each job has absorbed and, once they are done, those of
-# each task that `keep` removes. A `Selection` supplies the lane and `{max_attempts}`.
+# those that certain workers do not serve, those that wait for each lock, those that each job has
+# absorbed and, once they are done, those of each task that `keep` removes. A `Selection` supplies
+# the lane and `{max_attempts}`.
 
 PLAIN_LANE: Final = ""
 ABSORBED_LANE: Final = "absorbed by "  # the name of a job follows
 DONE_LANE: Final = "done by "  # the name of a task follows
 TASK_LANE: Final = "tasks"
+UNSERVED_LANE: Final = "unserved by "  # digests of the tasks of workers follow
 WAITING_LANE: Final = "waiting for "  # the name of a lock follows
 LAST_LANE: Final = "x"  # sorts after those
 TASK_SEPARATOR: Final = "\t"  # which no task has in its name
@@ -190,7 +192,7 @@ PROMOTION_PAGE_SIZE: Final = 1000
 FROM_OPEN_IN_QUEUE: Final = """
 FROM leases_queue INDEXED BY leases_queue_order WHERE state = 'open' AND queue = {queue}
 """
-_FROM_OPEN: Final = f"{FROM_OPEN_IN_QUEUE} AND lane = {{lane}}"
+FROM_OPEN_IN_LANE: Final = f"{FROM_OPEN_IN_QUEUE} AND lane = {{lane}}"
 # `grace_ms` extends every lease by the length of a recent outage, during which nobody could renew.
 LEASE_IS_FREE: Final = "deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL"
 # The subquery keeps the planner from joining all jobs to all leases.
@@ -207,7 +209,7 @@ _IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR (
 ))"""
 PROMOTE: Final = f"""
 UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
-    SELECT number {_FROM_OPEN} AND due BETWEEN 1 AND {{due_by}}
+    SELECT number {FROM_OPEN_IN_LANE} AND due BETWEEN 1 AND {{due_by}}
     ORDER BY due DESC LIMIT {PROMOTION_PAGE_SIZE} {{skip_locked}})
 """
 # The caller sorts by the first three columns, because SQL does not keep the order of a subquery. It
@@ -221,7 +223,7 @@ FROM (
         coalesce({{ascii_length}}(payload), 0) AS payload_bytes,
         CASE WHEN {{ascii_length}}(payload) <= {MAX_INLINE_BYTES} THEN payload END AS payload,
         {JOB_COLUMNS}
-    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {IS_SERVED} AND {IS_FREE}
+    {FROM_OPEN_IN_LANE} AND due <= coalesce({{due_by}}, {{now}}) AND {IS_SERVED} AND {IS_FREE}
     ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job
 LEFT JOIN lease ON lease.resource = name
@@ -231,22 +233,22 @@ LOCK_ADMITTED_JOBS: Final = LOCK_NEXT_JOBS.replace(IS_SERVED, _IS_ADMITTED)
 LIST_NEXT_JOBS: Final = LOCK_NEXT_JOBS.replace("{skip_locked}", "")
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
 # Columns for POLL. The order keeps the planner on the index, and EXISTS would discard it.
-_FROM_SERVED: Final = FROM_OPEN_IN_QUEUE.format(queue="served.column1")
-HAS_CLAIMABLE_JOB: Final = f"""max((
-    SELECT 1 {_FROM_SERVED} AND lane = {{lane}} AND due <= {{now}} AND {IS_SERVED} AND {IS_FREE}
+HAS_CLAIMABLE_JOB: Final = f"""(
+    SELECT 1 {FROM_OPEN_IN_LANE} AND due <= {{now}} AND {IS_SERVED} AND {IS_FREE}
     ORDER BY due DESC LIMIT 1
-))"""
+)"""
 HAS_ADMITTED_JOB: Final = HAS_CLAIMABLE_JOB.replace(IS_SERVED, _IS_ADMITTED)
-HAS_OPEN_JOB: Final = f"""max((
-    SELECT 1 {_FROM_SERVED} AND lane BETWEEN {{lane}} AND {{last_lane}} AND {IS_SERVED}
+HAS_OPEN_JOB: Final = f"""(
+    SELECT 1 {FROM_OPEN_IN_QUEUE} AND lane BETWEEN {{lane}} AND {{last_lane}} AND {IS_SERVED}
     AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
     ORDER BY lane, due DESC LIMIT 1
-))"""
+)"""
 # `Retry(after=0)` delays a job by a millisecond.
 HAS_DUE_JOB: Final = HAS_OPEN_JOB.replace(
     IS_SERVED, f"due <= {{now}} + 1 AND {IS_SERVED} AND {IS_FREE}"
 )
-POLL: Final = "{{frequent}} SELECT {columns} FROM (VALUES {queues}) AS served"
+POLL: Final = "{{frequent}} SELECT served.column1, {columns} FROM (VALUES {queues}) AS served"
+POLLED_QUEUE: Final = "served.column1"  # replaces `{queue}` in those columns
 COUNT_OPEN_JOBS: Final = f"SELECT count(*) {FROM_OPEN_IN_QUEUE} AND lane = '{PLAIN_LANE}'"
 HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND name < {high} LIMIT 1"
 

@@ -6,7 +6,7 @@ next job to take the lock revokes that lease, so everything that checks the leas
 lock. If `cancel` or a timeout ends the lease while the handler runs, the row is *kept* for a TTL.
 
 A job that finds its lock held is *set aside* in that lock's lane of the index, which no search for
-jobs reads. A claim first brings back one job for each lock that is free. Any worker does so,
+jobs reads. A claim first brings back one job for each lock that it finds free. Any worker does so,
 because the holder can die.
 
 The holder's worker would always be the first to find the lock free. A worker with another profile,

@@ -1,35 +1,97 @@
 """The SQL for tasks. `leasekit.backends.base.Dialect` explains the placeholders."""
 
+from functools import cache
 from typing import Final
 
 from leasekit.backends.base import RowUpdate
 from leasekit.records.jobs.sql import (
     DONE_LANE,
+    FROM_OPEN_IN_LANE,
     FROM_OPEN_IN_QUEUE,
     GENERATION_OF,
     INTENTS_OF,
     IS_FREE,
+    IS_LISTED_TASK,
     IS_RECENT,
     IS_SERVED,
+    IS_SUPPORTED,
+    LAST_LANE,
     LEASE_AND_SINK_COLUMNS,
     LEASE_IS_FREE,
     TASK_LANE,
+    UNSERVED_LANE,
     WAITING_LANE,
 )
 from leasekit.records.leases.statements import COMPLETE_UNCLAIMED, FLOOR
 
 
-def _walk_lanes(state: str, after: str) -> str:
+def _next_lane(state: str, after: str, before: str) -> str:
+    """Return an expression for the first lane after another expression, or NULL."""
+    return f"""(
+    SELECT lane FROM leases_queue INDEXED BY leases_queue_order
+    WHERE state = '{state}' AND queue = {{queue}} AND lane > {after} AND lane < '{before}'
+    ORDER BY lane LIMIT 1
+)"""
+
+
+def _walk_lanes(state: str, first: str, before: str = LAST_LANE) -> str:
     """Return a relation `lanes`, which ends in NULL. It reads one entry of the index for each."""
     return f"""
 WITH RECURSIVE lanes (found) AS (
-    SELECT CAST('{after}' AS text) {{binary_collation}}
+    SELECT CAST('{first}' AS text) {{binary_collation}}
     UNION ALL
-    SELECT (
-        SELECT lane FROM leases_queue INDEXED BY leases_queue_order
-        WHERE state = '{state}' AND queue = {{queue}} AND lane > found ORDER BY lane LIMIT 1
-    ) FROM lanes WHERE found IS NOT NULL
+    SELECT {_next_lane(state, "found", before)} FROM lanes WHERE found IS NOT NULL
 )"""
+
+
+# ---- Unserved jobs; see `leasekit.records.tasks.unserved`
+
+_SEARCHED_LANES: Final = _walk_lanes("open", TASK_LANE, WAITING_LANE)
+LIST_UNSERVED_LANES: Final = (
+    f"{{frequent}} {_SEARCHED_LANES} SELECT found FROM lanes WHERE found > '{TASK_LANE}'"
+)
+FIRST_UNSERVED_LANE: Final = _next_lane("open", f"'{UNSERVED_LANE}'", WAITING_LANE)
+_IS_UNSERVED: Final = f"NOT ({IS_LISTED_TASK})"
+_FIRST_DUE: Final = """
+due <= {now} ORDER BY due DESC, priority DESC, ready_at, number LIMIT {count}
+"""
+# The others pass unserved jobs, so these reach the front of their lane. Running and left jobs stay
+# there too, and must not hide them.
+COUNT_FIRST_JOBS: Final = f"""
+SELECT task, count(*) FROM (
+    SELECT task {FROM_OPEN_IN_LANE}
+    AND (attempt_state = 'ended' AND left_by IS NULL OR {_IS_UNSERVED}) AND {_FIRST_DUE}
+) AS firsts GROUP BY task
+"""
+MOVE_UNSERVED: Final = f"""
+UPDATE leases_queue SET lane = {{new_lane}} WHERE number IN (
+    SELECT number {FROM_OPEN_IN_LANE} AND {_IS_UNSERVED} AND {_FIRST_DUE} {{skip_locked}}
+) AND {IS_SUPPORTED}
+"""
+
+
+@cache
+def with_first_unserved_lane(search: str) -> str:
+    """Append that column to a form of LOCK_NEXT_JOBS."""
+    return search.replace(FLOOR, f"{FLOOR}, {FIRST_UNSERVED_LANE}")
+
+
+@cache
+def in_all_lanes(column: str) -> str:
+    """Extend a column that is 1 or NULL for one `{lane}` to all that a worker of tasks searches.
+
+    One that takes a range up to `{last_lane}` also covers the jobs that wait for a lock.
+    """
+
+    def between(first: str, last: str) -> str:
+        return column.replace("{lane}", first).replace("{last_lane}", last)
+
+    in_searched = f"""({_SEARCHED_LANES}
+SELECT 1 FROM lanes
+WHERE CASE WHEN {{position}}(found, {{digest}}) = 0 THEN {between("found", "found")} END = 1 LIMIT 1
+)"""
+    in_waiting = between(f"'{WAITING_LANE}'", f"'{LAST_LANE}'")
+    return f"coalesce({in_searched}, {in_waiting})" if "{last_lane}" in column else in_searched
 
 
 # ---- Locks; see `leasekit.records.tasks.locks`
@@ -84,14 +146,22 @@ SET_ASIDE: Final = RowUpdate(
     one=f"{_SET_WAITING} WHERE name = ?",
     many=f"{_SET_WAITING} FROM ({{rows}}) AS waiting (name) WHERE leases_queue.name = waiting.name",
 )
+MAX_LISTED_LOCKS: Final = 512  # an old SQLite takes 999 parameters
+# The two forms of `{waiting_lanes}`; see `leasekit.records.tasks.lock_watch`.
+ALL_WAITING_LANES: Final = _walk_lanes("open", WAITING_LANE)
+LISTED_WAITING_LANES: Final = f"""
+WITH lanes (found) AS (
+    SELECT (SELECT lane {FROM_OPEN_IN_QUEUE} AND lane = listed.column1 ORDER BY due DESC LIMIT 1)
+    FROM (VALUES {{rows}}) AS listed LIMIT {MAX_LISTED_LOCKS}
+)"""
 # The first job behind each lock that this worker can take or reserve. The result is NULL for a lane
 # without a job that it can run.
-_FIRST_BEHIND_FREE_LOCKS: Final = f"""{_walk_lanes("open", TASK_LANE)}
+_FIRST_BEHIND_FREE_LOCKS: Final = f"""{{waiting_lanes}}
 SELECT (
     SELECT number {FROM_OPEN_IN_QUEUE} AND lane = found AND due <= {{now}} AND {IS_SERVED}
     AND {IS_FREE} ORDER BY due DESC, priority DESC, ready_at, number LIMIT 1
 ) AS first_number
-FROM lanes WHERE found > '{TASK_LANE}' AND coalesce((
+FROM lanes WHERE found > '{WAITING_LANE}' AND coalesce((
     SELECT CASE
         WHEN {{reserves}} = 1 AND {_CAN_BE_RESERVED} THEN TRUE
         WHEN job = '' AND next_profile = {{profile}} THEN TRUE
@@ -106,9 +176,9 @@ UPDATE leases_queue SET lane = '{TASK_LANE}' WHERE number IN (
     FROM ({_FIRST_BEHIND_FREE_LOCKS}) AS firsts
 )
 """
-HAS_JOB_BEHIND_FREE_LOCK: Final = f"""max((
+HAS_JOB_BEHIND_FREE_LOCK: Final = f"""(
     SELECT max(first_number) FROM ({_FIRST_BEHIND_FREE_LOCKS}) AS firsts
-))""".replace("{queue}", "served.column1")  # a column for POLL
+)"""  # a column for POLL
 
 # ---- Unique jobs; see `leasekit.records.tasks.consequences`
 
@@ -168,24 +238,18 @@ UPDATE leases_schedule SET job = NULL, skipped_time = 0 WHERE task = {task} AND 
 """
 # SQLite gives the number of a removed job to the next one, and jobs can share a time.
 GET_LAST_NUMBER: Final = "SELECT coalesce(max(number), 0) FROM leases_queue"
-HAS_EARLY_JOB: Final = f"""
-SELECT 1 {FROM_OPEN_IN_QUEUE} AND lane BETWEEN {{lane}} AND {{last_lane}}
-AND number + 0 <= {{last_number}} AND added_at <= {{started_at}} AND {IS_SERVED}
-ORDER BY lane, due DESC LIMIT 1
-"""
+_HAS_EARLY_JOB: Final = f"""(
+    SELECT 1 {FROM_OPEN_IN_QUEUE} AND lane BETWEEN {{lane}} AND {{last_lane}}
+    AND number + 0 <= {{last_number}} AND added_at <= {{started_at}} AND {IS_SERVED}
+    ORDER BY lane, due DESC LIMIT 1
+)"""
+HAS_EARLY_JOB: Final = f"SELECT 1 WHERE {in_all_lanes(_HAS_EARLY_JOB)} = 1"
 
 # ---- Jobs that a worker must leave to others
 
 LEAVE_JOB: Final = f"""
 UPDATE leases_queue SET left_by = coalesce(left_by || ' ', '') || {{profile}}
 WHERE name = {{name}} AND {IS_RECENT}
-"""
-# The others pass such jobs, so these reach the front of their queue.
-LIST_FIRST_TASKS: Final = f"""
-SELECT DISTINCT task FROM (
-    SELECT task {FROM_OPEN_IN_QUEUE} AND lane = '{TASK_LANE}' AND due <= {{now}}
-    ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}}
-) AS firsts
 """
 
 # ---- Hooks for failures

@@ -30,6 +30,10 @@ ADD_WAITING = f"""
 INSERT INTO leases_queue (name, state, due, ready_at, lane, task, lock_name)
 SELECT name, 'open', 0, n, 'waiting for lock', 'task', 'lock' FROM {NAMES}
 """
+ADD_UNSERVED = f"""
+INSERT INTO leases_queue (name, state, due, ready_at, priority, lane, task)
+SELECT name, 'open', 0, n, -1, 'unserved by others', 'task' FROM {NAMES}
+"""
 ADD_DONE = f"""
 INSERT INTO leases_queue (name, state, due, attempts, epoch, ready_at)
 SELECT name, 'done', 0, 1, 1, n FROM {NAMES};
@@ -76,6 +80,7 @@ class PlanTest(PostgresMixin, HoldTestCase):
         self.execute(ADD_DONE, prefix="done/", count=PILE)
         self.execute(ADD_OPEN, prefix="open/", count=PILE)
         self.execute(ADD_WAITING, prefix="waiting/", count=PILE)
+        self.execute(ADD_UNSERVED, prefix="unserved/", count=PILE)
         workers = self.run_one_slot, self.run_batches, self.run_prepared, self.run_tasks
         for use in self.poll, *workers, self.manage, self.hold:
             with self.subTest(use.__name__):

@@ -28,6 +28,7 @@ from tests.queue.tasks import (
     test_removal,
     test_schedules,
     test_unique,
+    test_unserved,
     test_working,
 )
 from tests.queue.tasks.support import TaskTestCase
@@ -129,6 +130,14 @@ class ScheduleTest(PostgresTaskTestCase, test_schedules.ScheduleTest):
 
 
 class LockTest(PostgresTaskTestCase, test_locks.LockTest):
+    pass
+
+
+class LookTest(PostgresTaskTestCase, test_locks.LookTest):
+    pass
+
+
+class UnservedTest(PostgresTaskTestCase, test_unserved.UnservedTest):
     pass
 
 

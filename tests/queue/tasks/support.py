@@ -1,6 +1,8 @@
 """Fixtures for the tests of tasks."""
 
+import itertools
 import sqlite3
+import time
 from contextlib import closing
 from functools import partial
 
@@ -36,13 +38,30 @@ class TaskTestCase(QueueTestCase):
 
         return (tasks or self.tasks).task(name=name, **options)(function)
 
-    def claim(self, *task_names, slots=1, store=None, grace_ms=0, profile=""):
-        """Claim jobs as a worker would that then dies or stalls, and return their names."""
+    def request(self, *task_names, slots=1, grace_ms=0, profile=""):
         transition = partial(transitions.claim, worker="other:1", max_attempts=5, ttl_ms=600_000)
         selection = Selection(dict.fromkeys(task_names, JobRules(5)), profile)
-        request = ClaimRequest(transition, slots, grace_ms=grace_ms, selection=selection)
-        step = (store or JobStore(self.session())).complete_and_claim([], request)
+        return ClaimRequest(transition, slots, grace_ms=grace_ms, selection=selection)
+
+    def claim(self, *task_names, store=None, **options):
+        """Claim jobs as a worker would that then dies or stalls, and return their names."""
+        store = store or JobStore(self.session())
+        step = store.complete_and_claim([], self.request(*task_names, **options))
+        store.pending = None
         return [claim.job.name for claim in step.claims]
+
+    def count_steps(self, store, action):
+        """Return the number of steps that SQLite's virtual machine takes for a store."""
+        steps, connection = itertools.count(), store.session._db.connection
+        connection.set_progress_handler(lambda: next(steps) < 0, 1)
+        action()
+        connection.set_progress_handler(None, 1)
+        return next(steps)
+
+    def stop_clock(self):
+        """Let only `sleep` advance the time that a store reads."""
+        now_ns = time.time_ns()
+        self.clock.time_ns = lambda: now_ns + self.clock.offset_ns
 
     def work_now(self, tasks=None, **options):
         """Run the jobs that are due."""

@@ -3,18 +3,30 @@
 import threading
 from collections import Counter
 from contextlib import suppress
+from functools import cached_property
 from itertools import pairwise
 from unittest import mock
 
 from leasekit import LeaseLost, Retry, cancel, forget, history, hold, retry, sql, status
 from leasekit.records.jobs import store
+from leasekit.records.jobs.endings import Ending
+from leasekit.records.jobs.outcomes import Verdict, VerdictKind
 from leasekit.records.jobs.store import JobStore
+from leasekit.records.tasks import sql as task_sql
 from leasekit.records.tasks.locks import change_lock
 from leasekit.tasks import Tasks
 from leasekit.testing import run_job
 from tests.queue.tasks.support import TaskTestCase, fail
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
+from tests.support.sqlite_only import sqlite_only
+
+SUCCEEDED = Verdict(VerdictKind.SUCCEEDED, "")
+ADD_WAITING = """
+WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < {count})
+INSERT INTO leases_queue (name, state, due, lane, task)
+SELECT '{count}/' || n, 'open', 0, 'waiting for {count}/' || n, 'other' FROM numbers
+"""
 
 
 class LockTest(TaskTestCase):
@@ -236,6 +248,85 @@ class LockTest(TaskTestCase):
         self.define("rival", lock="lock")
         self.tasks.work(concurrency=2)
         self.assertEqual(self.calls, ["stalled", "rival"])
+
+
+class LookTest(TaskTestCase):
+    """At which locks a worker looks for waiting jobs."""
+
+    def setUp(self):
+        super().setUp()
+        self.stop_clock()
+        self.task = self.define("task", lock="{key}")
+
+    @cached_property
+    def store(self):
+        return JobStore(self.session())
+
+    def step(self, *succeeded, slots=1):
+        """Complete claims, and return the next."""
+        endings = [Ending(each.job, each.lease, SUCCEEDED, 5) for each in succeeded]
+        step = self.store.complete_and_claim(endings, self.request("task", slots=slots))
+        self.store.pending = None
+        return step.claims
+
+    def test_release_brings_back_the_next_job_for_any_worker(self):
+        other = JobStore(self.session())
+        self.claim("task", store=other)
+        _, waiting = self.task.add(1), self.task.add(1)
+        self.step(*self.step(slots=2))
+        self.task.add(1)
+        self.assertEqual(self.claim("task", store=other), [waiting])
+
+    def test_worker_looks_again_at_a_lock_that_it_has_released_without_a_claim(self):
+        _, waiting = self.task.add(1), self.task.add(1)
+        (claim,) = self.step(slots=2)
+        self.step()
+        self.store.complete([Ending(claim.job, claim.lease, SUCCEEDED, 5)])
+        self.assertEqual(self.claim("task", store=self.store), [waiting])
+
+    def test_worker_looks_again_at_the_locks_that_it_has_found_held(self):
+        for count in 3, 5:  # more than it can list
+            with self.subTest(count), mock.patch.object(task_sql, "MAX_LISTED_LOCKS", 4):
+                names = [self.task.add(f"{count}/{key}") for key in [*range(count)] * 2]
+                self.step(slots=2 * count)
+                self.execute("DELETE FROM leases_lock")  # as a release that has not seen them
+                self.assertEqual(self.claim("task", store=self.store, slots=9), names[count:])
+
+    def test_claim_follows_a_poll_that_has_found_a_free_lock(self):
+        _, waiting = self.task.add(1), self.task.add(1)
+        self.step(slots=2)
+        self.step()
+        self.execute("DELETE FROM leases_lock")
+        self.assertTrue(self.store.poll(self.request("task")).has_claimable_job)
+        self.assertEqual(self.claim("task", store=self.store), [waiting])
+
+    def test_slow_walk_delays_the_next_by_half_a_second_at_most(self):
+        def poll_slowly(query, poll=self.store.session.poll):
+            self.clock.sleep(5)
+            return poll(query)
+
+        self.task.add(1), self.task.add(1)
+        self.claim("task", slots=2)
+        with mock.patch.object(self.store.session, "poll", poll_slowly):
+            self.store.poll(self.request("task"))
+        self.execute("DELETE FROM leases_lock")
+        self.clock.sleep(0.4)
+        self.assertFalse(self.store.poll(self.request("task")).has_claimable_job)
+        self.assertFalse(self.step())
+        self.clock.sleep(0.1)
+        self.assertTrue(self.step())
+
+    @sqlite_only
+    def test_claim_does_not_visit_the_other_locks(self):
+        def measure(count):
+            self.execute(ADD_WAITING.format(count=count))
+            self.task.add(1), self.task.add(1)
+            first = self.step(slots=2)
+            return self.count_steps(self.store, lambda: self.step(*self.step(*self.step(*first))))
+
+        measure(1)
+        few = measure(2)
+        self.assertLess(measure(1000), 1.1 * few)
 
 
 class KeptLockTest(TaskTestCase):
