@@ -232,6 +232,7 @@ LEFT JOIN sink ON sink.resource = name
 LOCK_ADMITTED_JOBS: Final = LOCK_NEXT_JOBS.replace(IS_SERVED, _IS_ADMITTED)
 LIST_NEXT_JOBS: Final = LOCK_NEXT_JOBS.replace("{skip_locked}", "")
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
+IN_LANES: Final = "lane BETWEEN {lane} AND {last_lane}"
 # Columns for POLL. The order keeps the planner on the index, and EXISTS would discard it.
 HAS_CLAIMABLE_JOB: Final = f"""(
     SELECT 1 {FROM_OPEN_IN_LANE} AND due <= {{now}} AND {IS_SERVED} AND {IS_FREE}
@@ -239,7 +240,7 @@ HAS_CLAIMABLE_JOB: Final = f"""(
 )"""
 HAS_ADMITTED_JOB: Final = HAS_CLAIMABLE_JOB.replace(IS_SERVED, _IS_ADMITTED)
 HAS_OPEN_JOB: Final = f"""(
-    SELECT 1 {FROM_OPEN_IN_QUEUE} AND lane BETWEEN {{lane}} AND {{last_lane}} AND {IS_SERVED}
+    SELECT 1 {FROM_OPEN_IN_QUEUE} AND {IN_LANES} AND {IS_SERVED}
     AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
     ORDER BY lane, due DESC LIMIT 1
 )"""

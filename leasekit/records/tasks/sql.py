@@ -9,6 +9,7 @@ from leasekit.records.jobs.sql import (
     FROM_OPEN_IN_LANE,
     FROM_OPEN_IN_QUEUE,
     GENERATION_OF,
+    IN_LANES,
     INTENTS_OF,
     IS_FREE,
     IS_LISTED_TASK,
@@ -80,18 +81,15 @@ def with_first_unserved_lane(search: str) -> str:
 def in_all_lanes(column: str) -> str:
     """Extend a column that is 1 or NULL for one `{lane}` to all that a worker of tasks searches.
 
-    One that takes a range up to `{last_lane}` also covers the jobs that wait for a lock.
+    One with IN_LANES also covers the jobs that wait for a lock. With the column in its WHERE
+    clause, PostgreSQL would estimate a hundred times the cost, and take 50 ms to compile the query.
     """
-
-    def between(first: str, last: str) -> str:
-        return column.replace("{lane}", first).replace("{last_lane}", last)
-
+    in_found = column.replace(IN_LANES, "lane = {lane}").replace("{lane}", "found")
     in_searched = f"""({_SEARCHED_LANES}
-SELECT 1 FROM lanes
-WHERE CASE WHEN {{position}}(found, {{digest}}) = 0 THEN {between("found", "found")} END = 1 LIMIT 1
+SELECT max({in_found}) FROM lanes WHERE {{position}}(found, {{digest}}) = 0
 )"""
-    in_waiting = between(f"'{WAITING_LANE}'", f"'{LAST_LANE}'")
-    return f"coalesce({in_searched}, {in_waiting})" if "{last_lane}" in column else in_searched
+    in_waiting = column.replace(IN_LANES, f"lane BETWEEN '{WAITING_LANE}' AND '{LAST_LANE}'")
+    return f"coalesce({in_searched}, {in_waiting})" if IN_LANES in column else in_searched
 
 
 # ---- Locks; see `leasekit.records.tasks.locks`
@@ -147,7 +145,8 @@ SET_ASIDE: Final = RowUpdate(
     many=f"{_SET_WAITING} FROM ({{rows}}) AS waiting (name) WHERE leases_queue.name = waiting.name",
 )
 MAX_LISTED_LOCKS: Final = 512  # an old SQLite takes 999 parameters
-# The two forms of `{waiting_lanes}`; see `leasekit.records.tasks.lock_watch`.
+# The two forms of `{waiting_lanes}`; see `leasekit.records.tasks.lock_watch`. The limit keeps the
+# planner from repeating the subquery for each use of its result.
 ALL_WAITING_LANES: Final = _walk_lanes("open", WAITING_LANE)
 LISTED_WAITING_LANES: Final = f"""
 WITH lanes (found) AS (
@@ -239,7 +238,7 @@ UPDATE leases_schedule SET job = NULL, skipped_time = 0 WHERE task = {task} AND 
 # SQLite gives the number of a removed job to the next one, and jobs can share a time.
 GET_LAST_NUMBER: Final = "SELECT coalesce(max(number), 0) FROM leases_queue"
 _HAS_EARLY_JOB: Final = f"""(
-    SELECT 1 {FROM_OPEN_IN_QUEUE} AND lane BETWEEN {{lane}} AND {{last_lane}}
+    SELECT 1 {FROM_OPEN_IN_QUEUE} AND {IN_LANES}
     AND number + 0 <= {{last_number}} AND added_at <= {{started_at}} AND {IS_SERVED}
     ORDER BY lane, due DESC LIMIT 1
 )"""

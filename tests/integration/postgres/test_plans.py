@@ -3,6 +3,7 @@
 python3 -m unittest tests.integration.postgres.test_plans
 """
 
+import re
 from contextlib import closing, suppress
 from unittest import mock
 
@@ -11,8 +12,10 @@ import psycopg
 import leasekit
 from leasekit import sql
 from leasekit.backends.postgres.prepared import MIN_USES
+from leasekit.backends.postgres.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.records.jobs.claims import ClaimRequest
+from leasekit.records.jobs.selection import JobRules, Selection
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.leases import grants
 from leasekit.tasks import Tasks
@@ -96,6 +99,22 @@ class PlanTest(PostgresMixin, HoldTestCase):
         before = self.count_reads()["leases_queue"]
         self.run_batches()
         self.assertLess(self.count_reads()["leases_queue"] - before, count)
+
+    def test_poll_beside_unserved_jobs_is_too_cheap_to_be_compiled(self):
+        def explain(query, poll=PostgresSession.poll):
+            template, parameters = query
+            plans.extend(poll(store.session, (f"EXPLAIN {template}", parameters)))
+            return poll(store.session, query)
+
+        self.execute(ADD_UNSERVED, prefix="unserved/", count=100_000)
+        self.analyze()
+        plans, selection = [], Selection({"other": JobRules(5)})
+        request = ClaimRequest(lambda job, now: job, selection=selection)
+        with closing(JobStore(locate().session(30))) as store:
+            store.session.poll = explain
+            store.poll(request, checks_drained=True)
+        cost = float(re.search(r"\.\.([\d.]+)", plans[0][0])[1])
+        self.assertLess(cost, 20_000)  # a fifth of the default `jit_above_cost`
 
     def poll(self):
         with closing(JobStore(locate().session(5))) as store:
