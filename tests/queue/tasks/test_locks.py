@@ -12,7 +12,7 @@ from leasekit.records.jobs import store
 from leasekit.records.jobs.endings import Ending
 from leasekit.records.jobs.outcomes import Verdict, VerdictKind
 from leasekit.records.jobs.store import JobStore
-from leasekit.records.tasks import sql as task_sql
+from leasekit.records.tasks.lock_watch import LockWatch
 from leasekit.records.tasks.locks import change_lock
 from leasekit.tasks import Tasks
 from leasekit.testing import run_job
@@ -269,6 +269,14 @@ class LookTest(TaskTestCase):
         self.store.pending = None
         return step.claims
 
+    def poll_slowly(self):
+        def poll(query, poll=self.store.session.poll):
+            self.clock.sleep(5)
+            return poll(query)
+
+        with mock.patch.object(self.store.session, "poll", poll):
+            self.store.poll(self.request("task"))
+
     def test_release_brings_back_the_next_job_for_any_worker(self):
         other = JobStore(self.session())
         self.claim("task", store=other)
@@ -285,12 +293,27 @@ class LookTest(TaskTestCase):
         self.assertEqual(self.claim("task", store=self.store), [waiting])
 
     def test_worker_looks_again_at_the_locks_that_it_has_found_held(self):
-        for count in 3, 5:  # more than it can list
-            with self.subTest(count), mock.patch.object(task_sql, "MAX_LISTED_LOCKS", 4):
-                names = [self.task.add(f"{count}/{key}") for key in [*range(count)] * 2]
-                self.step(slots=2 * count)
-                self.execute("DELETE FROM leases_lock")  # as a release that has not seen them
-                self.assertEqual(self.claim("task", store=self.store, slots=9), names[count:])
+        self.poll_slowly()  # so that the next poll does not walk
+        names = [self.task.add(key) for key in [1, 2, 3] * 2]
+        self.step(slots=6)
+        self.execute("DELETE FROM leases_lock")  # as a release that has not seen them
+        self.assertTrue(self.store.poll(self.request("task")).has_claimable_job)
+        self.assertEqual(self.claim("task", store=self.store, slots=6), names[3:])
+
+    def test_look_at_many_locks_has_few_enough_parameters_for_an_old_sqlite(self):
+        watch, job = LockWatch(), self.store.find(self.task.add(1))
+        watch.note_jobs(job._replace(task=job.task._replace(lock=f"{n}")) for n in range(600))
+        _, parameters = watch.begin_claim(now=0)
+        self.assertLess(len(parameters), 999)
+
+    def test_worker_looks_again_at_the_lock_of_a_job_that_it_has_given_up(self):
+        _, waiting = self.task.add(1), self.task.add(1)
+        self.step(slots=2)
+        self.step()
+        self.execute("UPDATE leases_queue SET attempts = 5 WHERE epoch = 1")
+        self.expire_leases()
+        self.assertFalse(self.step())
+        self.assertEqual(self.claim("task", store=self.store), [waiting])
 
     def test_claim_follows_a_poll_that_has_found_a_free_lock(self):
         _, waiting = self.task.add(1), self.task.add(1)
@@ -301,14 +324,9 @@ class LookTest(TaskTestCase):
         self.assertEqual(self.claim("task", store=self.store), [waiting])
 
     def test_slow_walk_delays_the_next_by_half_a_second_at_most(self):
-        def poll_slowly(query, poll=self.store.session.poll):
-            self.clock.sleep(5)
-            return poll(query)
-
         self.task.add(1), self.task.add(1)
         self.claim("task", slots=2)
-        with mock.patch.object(self.store.session, "poll", poll_slowly):
-            self.store.poll(self.request("task"))
+        self.poll_slowly()
         self.execute("DELETE FROM leases_lock")
         self.clock.sleep(0.4)
         self.assertFalse(self.store.poll(self.request("task")).has_claimable_job)
@@ -319,8 +337,8 @@ class LookTest(TaskTestCase):
     @sqlite_only
     def test_claim_does_not_visit_the_other_locks(self):
         def measure(count):
-            self.execute(ADD_WAITING.format(count=count))
             self.task.add(1), self.task.add(1)
+            self.execute(ADD_WAITING.format(count=count))
             first = self.step(slots=2)
             return self.count_steps(self.store, lambda: self.step(*self.step(*self.step(*first))))
 
