@@ -3,6 +3,7 @@
 python3 -m unittest tests.integration.postgres.test_plans
 """
 
+import re
 from contextlib import closing, suppress
 from unittest import mock
 
@@ -11,8 +12,10 @@ import psycopg
 import leasekit
 from leasekit import sql
 from leasekit.backends.postgres.prepared import MIN_USES
+from leasekit.backends.postgres.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.records.jobs.claims import ClaimRequest
+from leasekit.records.jobs.selection import JobRules, Selection
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.leases import grants
 from leasekit.tasks import Tasks
@@ -29,6 +32,10 @@ INSERT INTO leases_queue (name, state, due, ready_at) SELECT name, 'open', 0, n 
 ADD_WAITING = f"""
 INSERT INTO leases_queue (name, state, due, ready_at, lane, task, lock_name)
 SELECT name, 'open', 0, n, 'waiting for lock', 'task', 'lock' FROM {NAMES}
+"""
+ADD_UNSERVED = f"""
+INSERT INTO leases_queue (name, state, due, ready_at, priority, lane, task)
+SELECT name, 'open', 0, n, -1, 'unserved by others', 'task' FROM {NAMES}
 """
 ADD_DONE = f"""
 INSERT INTO leases_queue (name, state, due, attempts, epoch, ready_at)
@@ -76,6 +83,7 @@ class PlanTest(PostgresMixin, HoldTestCase):
         self.execute(ADD_DONE, prefix="done/", count=PILE)
         self.execute(ADD_OPEN, prefix="open/", count=PILE)
         self.execute(ADD_WAITING, prefix="waiting/", count=PILE)
+        self.execute(ADD_UNSERVED, prefix="unserved/", count=PILE)
         workers = self.run_one_slot, self.run_batches, self.run_prepared, self.run_tasks
         for use in self.poll, *workers, self.manage, self.hold:
             with self.subTest(use.__name__):
@@ -91,6 +99,22 @@ class PlanTest(PostgresMixin, HoldTestCase):
         before = self.count_reads()["leases_queue"]
         self.run_batches()
         self.assertLess(self.count_reads()["leases_queue"] - before, count)
+
+    def test_poll_beside_unserved_jobs_is_too_cheap_to_be_compiled(self):
+        def explain(query, poll=PostgresSession.poll):
+            template, parameters = query
+            plans.extend(poll(store.session, (f"EXPLAIN {template}", parameters)))
+            return poll(store.session, query)
+
+        self.execute(ADD_UNSERVED, prefix="unserved/", count=100_000)
+        self.analyze()
+        plans, selection = [], Selection({"other": JobRules(5)})
+        request = ClaimRequest(lambda job, now: job, selection=selection)
+        with closing(JobStore(locate().session(30))) as store:
+            store.session.poll = explain
+            store.poll(request, checks_drained=True)
+        cost = float(re.search(r"\.\.([\d.]+)", plans[0][0])[1])
+        self.assertLess(cost, 20_000)  # a fifth of the default `jit_above_cost`
 
     def poll(self):
         with closing(JobStore(locate().session(5))) as store:
