@@ -184,7 +184,7 @@ def spawn(count: int, work: Callable[..., None], barrier: Barrier, *args: str) -
                 child.join()
 
 
-def drop_unnoticed(connection):
+def drop_unnoticed(connection: psycopg.Connection) -> bool:
     """Replace `Connection.has_input`."""
     with socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
         duplicate.shutdown(socket.SHUT_RDWR)

@@ -64,7 +64,7 @@ class RetentionTest(HistoryTestCase):
 
     def test_forget_succeeds_if_only_its_pruning_fails(self):
         run_empty_block(hold("a", once=True))
-        with mock.patch("leasekit.queue.api.prune_expired", side_effect=LeasesError):
+        with mock.patch("leasekit.queue.forgetting.prune_expired", side_effect=LeasesError):
             self.assertEqual(forget("a"), 1)
 
     def test_event_from_a_wrong_clock_does_not_stop_pruning(self):
