@@ -41,7 +41,9 @@ MAX_GROUP_JOBS: Final = 500
 MAX_SERVER_JOB_BYTES: Final = 16 * 1024  # a server stores larger ones faster side by side
 MAX_LONE_WAIT_SECONDS: Final = 0.05  # for a call that runs alone, which can be blocked
 MAX_RETURN_WAIT_SECONDS: Final = 0.001  # for the callers of a group to call again
-FORK_CHECK_SECONDS: Final = 0.25
+CHECK_SECONDS: Final = 0.25  # between the checks that a waiting thread has a committer
+
+_own_thread: Final = threading.local()
 
 type Prepare = Callable[[], NewJob]  # validates and encodes, which must not block an event loop
 
@@ -72,7 +74,6 @@ class GroupCommit:
         self._lone = set[object]()  # a token for each call that runs alone; only speed relies on it
         self._waiting = deque[_Call]()
         self._has_committer = threading.Lock()  # which that thread takes itself
-        self._committer_id = 0
         self._wakeup = Wakeup()  # the committer's
         self._expected_count = 0  # of waiting calls, at which that is set
 
@@ -80,7 +81,7 @@ class GroupCommit:
 
     def add(self, job: NewJob) -> int:
         """Add a job, and return 1 if it is new."""
-        if self._has_room() or not _can_wait_for(self._committer_id):
+        if self._has_room() or not _can_wait_for_committer():
             token = object()
             try:
                 self._lone.add(token)
@@ -90,9 +91,7 @@ class GroupCommit:
         call = _Call(lambda: job, answered := Wakeup())
         try:
             if self._join(call):
-                while not answered.wait(FORK_CHECK_SECONDS):
-                    if os.getpid() != self._pid:  # a signal handler has forked
-                        raise RuntimeError("a forked child cannot continue a call of its parent")
+                self._wait_for_answer(call, answered)
         finally:
             call.is_abandoned = True
         return copy_context().run(self._finish, call) if call.count is None else call.count
@@ -149,10 +148,22 @@ class GroupCommit:
         except RuntimeError as error:
             raise_if_interrupt(error)
             raise_if_interrupt(error.__context__ or error)  # which `Thread.start` can replace
-        with suppress_errors(ValueError):  # another caller's thread has taken it
+        return not self._withdraw(call)
+
+    def _wait_for_answer(self, call: _Call, answered: Wakeup) -> None:
+        while not answered.wait(CHECK_SECONDS):
+            if os.getpid() != self._pid:  # a signal handler has forked
+                raise RuntimeError("a forked child cannot continue a call of its parent")
+            # A new thread needs a lock of `threading`, whose holder this call may have interrupted.
+            if not self._has_committer.locked() and self._withdraw(call):
+                return
+
+    def _withdraw(self, call: _Call) -> bool:
+        """Return False if a committer has already taken the call."""
+        with suppress_errors(ValueError):
             self._waiting.remove(call)
-            return False
-        return True
+            return True
+        return False
 
     def _finish(self, call: _Call) -> int:
         """Continue a call that has no `count`, in a context of its own."""
@@ -168,17 +179,17 @@ class GroupCommit:
     # ---- The committer
 
     def _run(self) -> None:
+        _own_thread.is_committer = True
         # A call that has found the lock taken relies on this second look at the waiting ones.
         while self._waiting and self._has_committer.acquire(blocking=False):
             try:
-                self._committer_id = threading.get_ident()
                 self._wait_until(lambda: len(self._lone) < self._width, MAX_LONE_WAIT_SECONDS)
                 if len(self._lone) >= self._width:
                     self._lone.clear()  # so that they delay only one group
                 while self._waiting:
                     self._serve_group()
             finally:
-                self._committer_id = self._expected_count = 0
+                self._expected_count = 0
                 self._has_committer.release()
 
     def _wait_until(self, condition: Callable[[], bool], seconds: float) -> None:
@@ -250,8 +261,8 @@ class _Group:
             raise
         if new_names is None:
             return
-        for name in new_names:
-            self._inserted[name].count = 1
+        for name, call in self._inserted.items():
+            call.count = 1 if name in new_names else None
         if others := {call: job for call, job in self._jobs.items() if call.count is None}:
             are_stored = adding.list_stored(list(others.values()), session)
             for call in compress(others, are_stored):
@@ -277,13 +288,13 @@ def _resolve(futures: Iterable[asyncio.Future[None]]) -> None:
             future.set_result(None)
 
 
-def _can_wait_for(committer_id: int) -> bool:
+def _can_wait_for_committer() -> bool:
     """Return whether the committer can make progress while this thread waits.
 
     Not if a finalizer or a signal handler has interrupted something that it needs, or if Python is
     exiting. A greenlet would receive the signals of the whole process.
     """
-    is_needed = threading.get_ident() == committer_id or not can_wait() or is_in_transaction()
+    is_needed = hasattr(_own_thread, "is_committer") or not can_wait() or is_in_transaction()
     return not (is_needed or sys.is_finalizing() or are_threads_greenlets())
 
 

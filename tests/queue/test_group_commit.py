@@ -9,6 +9,7 @@ import threading
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from enum import Enum
 from functools import partial
 from itertools import count
 from unittest import mock
@@ -149,6 +150,10 @@ class GroupTest(GroupTestCase):
         )
         self.assertEqual(answers, [JobConflict, 0, JobConflict, 0, TypeError, 1, 0, JobConflict])
         self.assertEqual(self.jobs("name, payload")[2:], [("new", "1")])
+
+    def test_name_can_be_a_member_of_an_enum(self):
+        name = Enum("Job", {"NIGHTLY": "nightly"}, type=str).NIGHTLY
+        self.assertEqual(self.together(*map(self.adding, ["a", name, "z"])), [1] * 3)
 
     def test_repeated_calls_need_no_transaction_each(self):
         add("a", "b")
@@ -329,6 +334,10 @@ class InterruptionTest(GroupTestCase):
         call = self.adding("outer", coroutines.add, payload=Payload(key=1))
         with calling_together(self.handle, call) as (future,):
             self.assertEqual((future.result(TIMEOUT_SECONDS), answers), (1, [1]))
+
+    def test_call_that_keeps_the_committer_from_starting_runs_alone(self):
+        with mock.patch.object(group_commit, "CHECK_SECONDS", 0.01), threading._active_limbo_lock:
+            self.assertEqual((self.add_new(), self.groups), (1, []))
 
     def test_call_inside_another_does_not_wait_for_the_committer(self):
         self.assertEqual(self.handle._pool.call(lambda session: self.add_new()), 1)

@@ -7,13 +7,12 @@ The caller handles the rest of the page one name at a time, which can wait and r
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 from itertools import batched, groupby
 from typing import Final
 
 from leasekit.backends.base import Transaction, with_list
-from leasekit.backends.retry import DATABASE_ERRORS, is_transient, retry_briefly
-from leasekit.errors import TransactionConflict
+from leasekit.backends.retry import DATABASE_ERRORS, is_transient
+from leasekit.errors import ServerBusy, TransactionConflict
 from leasekit.records.events.logger import log_event
 from leasekit.records.events.model import NewEvent
 from leasekit.records.events.recorder import recorder_for
@@ -41,10 +40,11 @@ def change_pages(
             for name in page:
                 check_name("name", name)
             if len(set(page)) == len(page) > 1:
-                count = retry_briefly(partial(change, page))
+                count = change(page)
         except (TypeError, ValueError, PermissionError, *DATABASE_ERRORS) as error:
             raise_if_interrupt(error)
-            if is_transient(error):  # any other can be the fault of one name
+            # Any other error can be the fault of one name, even a server's lock timeout.
+            if is_transient(error) and not isinstance(error, ServerBusy):
                 raise
         yield page[:count], page[count:]
 

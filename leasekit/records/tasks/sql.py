@@ -3,7 +3,7 @@
 from functools import cache
 from typing import Final
 
-from leasekit.backends.base import RowUpdate
+from leasekit.backends.base import QUEUE_TABLE, RowUpdate
 from leasekit.records.jobs.sql import (
     DONE_LANE,
     FROM_OPEN_IN_LANE,
@@ -69,6 +69,13 @@ UPDATE leases_queue SET lane = {{new_lane}} WHERE number IN (
     SELECT number {FROM_OPEN_IN_LANE} AND {_IS_UNSERVED} AND {_FIRST_DUE} {{skip_locked}}
 ) AND {IS_SUPPORTED}
 """
+# On PostgreSQL, a claim would skip the rows of a move, and take later jobs out of turn. Claims
+# therefore share an advisory lock. A move waits for it only briefly, because claims queue behind it.
+_MOVE_KEY: Final = f"1818583412, '{QUEUE_TABLE}'::regclass::oid::integer"
+EXCLUDE_MOVES: Final = f"SELECT pg_advisory_xact_lock_shared({_MOVE_KEY})"
+MOVE_BETWEEN_CLAIMS: Final = f"""
+SET LOCAL lock_timeout = '50ms';
+SELECT pg_advisory_xact_lock({_MOVE_KEY}); {MOVE_UNSERVED}"""
 
 
 @cache

@@ -10,9 +10,11 @@ A claim learns of the lanes in its own transaction, and claims nothing if it may
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from leasekit.backends.base import Parameters, Query, Row, Session
+from leasekit.errors import ServerBusy
 from leasekit.records.jobs.claims import ClaimRequest, Search, merge_lanes
 from leasekit.records.jobs.selection import Selection
 from leasekit.records.jobs.sql import TASK_LANE, UNSERVED_LANE
@@ -35,15 +37,19 @@ def extend_queries(queries: list[Query], request: ClaimRequest, search: Search) 
 
     Most queues have none, and a column confirms that in less time than another statement.
     """
+    if _can_use_column(request, search):
+        return [(sql.with_first_unserved_lane(template), values) for template, values in queries]
     extended: list[Query] = []
-    for template, parameters in queries:
-        if search.lanes and (lanes := search.lanes.get(queue := str(parameters["queue"]))):
-            searched = list_searched(lanes, request.selection)
-            extended += [(template, {**parameters, "lane": lane}) for lane in searched]
-            extended.append((sql.LIST_UNSERVED_LANES, {"queue": queue}))
-        else:
-            extended.append((sql.with_first_unserved_lane(template), parameters))
+    for (template, parameters), (queue, _) in zip(queries, request.queues, strict=True):
+        searched = list_searched(search.lanes.get(queue, ()), request.selection)
+        extended += [(template, {**parameters, "lane": lane}) for lane in searched]
+        extended.append((sql.LIST_UNSERVED_LANES, {"queue": queue}))
     return extended
+
+
+def _can_use_column(request: ClaimRequest, search: Search) -> bool:
+    """A search without rows has no column, and only a worker that finds no job at all polls."""
+    return len(request.queues) == 1 and not search.lanes
 
 
 def merge_results(
@@ -53,27 +59,22 @@ def merge_results(
 
     Also return the search with the lanes that they have seen.
     """
-    if not search.lanes and not any(map(_find_first_lane, results)):
-        return results, search  # the usual case
+    if _can_use_column(request, search):
+        ((queue, _),), (rows,) = request.queues, results
+        if rows and (first_lane := rows[0][-1]):
+            return None, search._replace(lanes={queue: [first_lane]})
+        return results, search
     found, is_complete = [], True
     seen: dict[str, list[str]] = {}
     remaining = iter(results)
     for queue, _ in request.queues:
-        if lanes := search.lanes.get(queue):
-            searched = list_searched(lanes, request.selection)
-            count = request.slots + search.skipped_count
-            rows = merge_lanes([next(remaining) for _ in searched], count)
-            if listed := [lane for (lane,) in next(remaining)]:
-                seen[queue] = listed
-                is_complete &= set(searched).issuperset(list_searched(listed, request.selection))
-        elif first_lane := _find_first_lane(rows := next(remaining)):
-            seen[queue], is_complete = [first_lane], False
-        found.append(rows)
+        searched = list_searched(search.lanes.get(queue, ()), request.selection)
+        count = request.slots + search.skipped_count
+        found.append(merge_lanes([next(remaining) for _ in searched], count))
+        if listed := [lane for (lane,) in next(remaining)]:
+            seen[queue] = listed
+            is_complete &= set(searched).issuperset(list_searched(listed, request.selection))
     return found if is_complete else None, search._replace(lanes=seen)
-
-
-def _find_first_lane(rows: list[Row]) -> str | None:
-    return rows[0][-1] if rows else None
 
 
 # ---- Moving jobs
@@ -103,7 +104,10 @@ def move_unserved(
     digests = [selection.digest, *(others if len(others) < MAX_DIGESTS else ())]
     parameters = _identify_first(queue, lane, selection, count)
     new_lane = UNSERVED_LANE + " ".join(sorted(digests))
-    return session.write_unsynced(sql.MOVE_UNSERVED, {**parameters, "new_lane": new_lane})
+    move = sql.MOVE_BETWEEN_CLAIMS if session.backend.is_server else sql.MOVE_UNSERVED
+    with suppress(ServerBusy):  # a claim is slow, or the worker will notice an outage elsewhere
+        return session.write_unsynced(move, {**parameters, "new_lane": new_lane})
+    return False
 
 
 def _identify_first(queue: str, lane: str, selection: Selection, count: int) -> Parameters:

@@ -13,6 +13,7 @@ import sqlalchemy
 from psycopg.sql import SQL, Identifier
 
 from leasekit import JobConflict, add, add_many, cancel, forget, sql, status
+from leasekit.records.jobs import adding
 from leasekit.sql.adapters.for_psycopg import PsycopgAdapter
 from tests.integration.support.applications import PostgresApplicationMixin
 from tests.integration.support.postgres import server
@@ -72,7 +73,7 @@ class AddTest(PostgresApplicationMixin, test_add.AddTest):
         for number, (first, second) in enumerate(product(functions, repeat=2)):
             a, m, z = (f"{number}/{name}" for name in "amz")
             # `add` would retry after a deadlock, and so hide it.
-            no_retry = mock.patch("leasekit.queue.api.retry_briefly", lambda call: call())
+            no_retry = mock.patch.object(adding, "retry_briefly", lambda call: call())
             with no_retry, ThreadPoolExecutor(2) as threads:
                 with self.app.begin():
                     self.app.call("add", m)

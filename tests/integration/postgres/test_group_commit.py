@@ -9,7 +9,7 @@ from unittest import mock
 
 import psycopg
 
-from leasekit import OutcomeUnknown, Unfit, add, coroutines, forget, sql
+from leasekit import OutcomeUnknown, Unfit, add, connect, coroutines, forget, sql
 from leasekit.backends.postgres.bulk import EXCLUDE_CHANGES
 from leasekit.backends.postgres.driver import Connection
 from leasekit.backends.postgres.session import PostgresSession
@@ -26,6 +26,16 @@ class GroupTest(test_group_commit.GroupTest, PostgresQueueTestCase):
     def test_name_that_the_server_refuses_changes_no_other_answer(self):
         answers = self.together(*map(self.adding, ["a", os.urandom(4000).hex(), "c"]))
         self.assertEqual((answers, sorted(self.names())), ([1, Unfit, 1], ["a", "c"]))
+
+    def test_name_that_the_server_returns_with_another_code_point_is_new(self):
+        admin = self.enterContext(psycopg.connect(self.url, autocommit=True))
+        admin.execute(
+            f"CREATE DATABASE {self.schema} ENCODING EUC_JP LOCALE 'C' TEMPLATE template0"
+        )
+        self.addCleanup(admin.execute, f"DROP DATABASE {self.schema}")
+        self.handle = self.enterContext(connect(f"postgresql:///{self.schema}"))
+        add(db=self.handle)
+        self.assertEqual(self.together(*map(self.adding, "a\N{BROKEN BAR}")), [1, 1])
 
     def test_large_job_is_added_beside_the_group(self):
         large = self.adding("large", payload="x" * MAX_SERVER_JOB_BYTES)

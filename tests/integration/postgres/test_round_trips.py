@@ -196,6 +196,17 @@ class ManyNamesTest(RoundTripTestCase):
                     lock_others_once_blocked()
                 call.result()
 
+    def test_names_before_a_locked_lease_are_forgotten(self):
+        add("a", "b", "c")
+        work(lambda held: None)
+        with (
+            self.admin.transaction(),
+            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0.1),
+        ):
+            self.admin.execute("SELECT FROM lease WHERE resource = 'c' FOR UPDATE")
+            self.assertRaises(ServerError, forget, "a", "b", "c")
+        self.assertEqual(self.jobs("name"), [("c",)])
+
     def test_status_prepares_the_queries_of_many_names(self):
         names = [f"job/{number}" for number in range(30)]
         add(*names)

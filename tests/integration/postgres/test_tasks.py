@@ -13,9 +13,12 @@ import psycopg
 
 from leasekit import LeaseLost, OutcomeUnknown, add, connect, forget, sql
 from leasekit.backends.postgres.backend import PostgresBackend
+from leasekit.backends.postgres.dialect import render_sql
 from leasekit.backends.postgres.session import PostgresSession, PostgresTransaction
 from leasekit.postgres import fresh
+from leasekit.records.jobs.store import JobStore
 from leasekit.records.tasks import removal
+from leasekit.records.tasks.sql import EXCLUDE_MOVES, MOVE_BETWEEN_CLAIMS
 from leasekit.tasks import Tasks
 from tests.cli import test_prefix
 from tests.integration.support.backend import CONNECTIONS, PostgresMixin, PostgresQueueTestCase
@@ -139,7 +142,25 @@ class LookTest(PostgresTaskTestCase, test_locks.LookTest):
 
 
 class UnservedTest(PostgresTaskTestCase, test_unserved.UnservedTest):
-    pass
+    def test_claim_waits_for_a_move_and_does_not_skip_its_jobs(self):
+        task, store = self.define("task"), JobStore(self.session())
+        names = [task.add() for _ in range(3)]
+        parameters = {"queue": "default", "lane": "tasks", "list": "", "count": 2}
+        move = MOVE_BETWEEN_CLAIMS, {**parameters, "new_lane": "unserved by other"}
+        with ThreadPoolExecutor(1) as thread:
+            with psycopg.connect(self.url, cursor_factory=psycopg.ClientCursor) as connection:
+                connection.execute(render_sql(move[0]), move[1])
+                thread.submit(self.wait_until, lambda: self.query(COUNT_LOCK_WAITERS) == [(1,)])
+                thread.submit(connection.commit)
+                self.assertEqual(self.claim_next(store, "task"), names[:1])
+
+    def test_move_gives_way_to_a_slow_claim(self):
+        task = self.define("task")
+        task.add(), task.add()
+        with psycopg.connect(self.url) as connection:
+            connection.execute(EXCLUDE_MOVES)
+            self.move_for("other")
+        self.assertEqual(self.count_digests(), [0, 0])
 
 
 class HookTest(PostgresTaskTestCase, test_hooks.HookTest):

@@ -73,6 +73,18 @@ class UnservedTest(TaskTestCase):
             self.move_for(other, "low")
             self.assertEqual(self.claim_next(store, "task", "low"), names[:1])
 
+    def test_worker_that_another_queue_keeps_busy_notices_a_lane(self):
+        def add_and_move(held):
+            if len(self.calls) == 1:
+                task.add(), task.add()
+                self.move_for("other")
+
+        task, busy = self.define("task"), self.define("busy", queue="busy", action=add_and_move)
+        for _ in range(6):
+            busy.add()
+        self.tasks.work()
+        self.assertEqual(self.calls[-2:], ["busy"] * 2)
+
     def test_idle_worker_notices_a_lane_each_time_that_it_appears(self):
         task, store = self.define("task"), JobStore(self.session())
         for _ in range(2):
