@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable
+from weakref import WeakValueDictionary
 
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database, DatabaseArgument
@@ -19,6 +20,7 @@ class CurrentDatabase:
         is_fixed = not (source is None or callable(source) or isinstance(source, Database))
         self._source = connect(source) if is_fixed else source  # type: ignore[arg-type]
         self._latest: tuple[object, Database] | None = None
+        self._in_use = WeakValueDictionary[object, Database]()  # by calls, if databases alternate
 
     def find(self) -> Database:
         """Return a handle for the database that applies now."""
@@ -42,8 +44,8 @@ class CurrentDatabase:
         latest = self._latest
         if latest and latest[0] == key:
             return latest[1]
-        handle = connect(db)
+        handle = self._in_use.setdefault(key, connect(db))
         self._latest = key, handle
-        if latest:
+        if latest and latest[1] is not handle:
             latest[1].close()
         return handle

@@ -70,7 +70,7 @@ UPDATE leases_queue SET lane = {{new_lane}} WHERE number IN (
 ) AND {IS_SUPPORTED}
 """
 # On PostgreSQL, a claim would skip the rows of a move, and take later jobs out of turn. Claims
-# therefore share an advisory lock. A move waits for it only briefly, because claims queue behind it.
+# therefore share an advisory lock. A move waits only briefly, because claims queue behind it.
 _MOVE_KEY: Final = f"1818583412, '{QUEUE_TABLE}'::regclass::oid::integer"
 EXCLUDE_MOVES: Final = f"SELECT pg_advisory_xact_lock_shared({_MOVE_KEY})"
 MOVE_BETWEEN_CLAIMS: Final = f"""

@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 from contextlib import closing
+from unittest import mock
 
 import psycopg
 
@@ -17,6 +18,7 @@ from leasekit import JobUnfinished, Taken, add, hold, result
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
 from leasekit.postgres import FencedSink, LeaseTable
+from leasekit.records.jobs.adding import add_jobs
 from leasekit.records.jobs.new_jobs import JobOptions
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.leases import grants
@@ -106,7 +108,10 @@ class OneServerTest(ClusterTestCase):
     def test_open_connection_adds_no_job_to_a_read_only_server(self):
         store = self.stack.enter_context(closing(JobStore(locate().session(1))))
         self.configure("default_transaction_read_only", "on")
-        self.assertRaises(ServerBusy, store.add, ["job"], JobOptions("default", 0, 0, None))
+        self.enterContext(mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0))
+        self.assertRaises(
+            ServerBusy, add_jobs, ["job"], JobOptions("default", 0, 0, None), (), store.session
+        )
         self.assertEqual(self.ask("SELECT name FROM leases_queue"), [])
 
     def test_outage_of_several_hosts_has_one_short_cause_for_each(self):

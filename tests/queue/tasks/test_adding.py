@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from unittest import mock
 
 from leasekit import JobConflict, Retry, add, cancel, coroutines, forget, result, status
+from leasekit.queue.tasks.database import CurrentDatabase
 from leasekit.records import migrations
 from leasekit.records.jobs import adding
 from leasekit.tasks import Tasks
@@ -303,6 +304,11 @@ class DatabaseTest(TaskTestCase):
         names = [by_function.add(), by_default.add()]
         self.assertEqual([name for (name,) in self.jobs("name")], names)
         self.assertEqual(status(db=other).counts["waiting"], 2)
+
+    def test_calls_that_alternate_between_databases_share_a_handle_for_each(self):
+        paths = [self.db, self.folder / "other.db"] * 2
+        first, second, third, fourth = map(CurrentDatabase.find, [CurrentDatabase(paths.pop)] * 4)
+        self.assertEqual((first is third, second is fourth, first is second), (True, True, False))
 
     @slow
     def test_only_a_program_that_needs_the_registry_or_the_cron_parser_loads_it(self):
