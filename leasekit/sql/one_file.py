@@ -9,6 +9,7 @@ import os
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Final
 
 from leasekit.backends.base import Backend, Parameters
@@ -96,5 +97,7 @@ async def prepare_enclosing_holds(adapter: Adapter) -> None:
     """
     gates = (held._gate for held in enclosing_work.get())
     for gate in [each for each in gates if each and each.kind == "once"]:
-        if is_lease_file(await find_sqlite_file(adapter), gate.session.backend):
+        # SQLAlchemy would otherwise begin a transaction, and leave it open.
+        file = await adapter.run_in_transaction(partial(find_sqlite_file, adapter))
+        if is_lease_file(file, gate.session.backend):
             await gate.call_database(migrations.prepare_queue, is_async=adapter.is_async)

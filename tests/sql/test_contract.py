@@ -232,6 +232,12 @@ class ContractTest(AddContract, SqlTestCase):
         self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
         self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
 
+    def test_create_tables_in_a_hold_leaves_no_transaction_open(self):
+        with self.hold(once=True) as held:
+            self.app.call("create_tables")
+            self.app.call("seal", held)
+        self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
+
     def test_create_tables_does_not_commit_the_callers_transaction(self):
         with suppress(ZeroDivisionError), self.app.begin():
             self.app.insert("discarded")

@@ -12,6 +12,7 @@ from leasekit.backends.postgres import insert_order
 Select = Callable[[list[Query]], list[list[Row]]]
 
 MAX_PIECE_NAMES: Final = 5000
+MAX_INDEXED_NAMES: Final = 100  # for which no table is read whole, even if its statistics are old
 MAX_PIECE_BYTES: Final = 8 * 1024 * 1024  # that the server writes, with a payload for each name
 COUNT_CHANGES: Final = "WITH changed AS ({} RETURNING 1) SELECT count(*) FROM changed"
 

@@ -19,7 +19,7 @@ from leasekit.records.events.recorder import recorder_for
 from leasekit.records.generated_names import has_generated_form
 from leasekit.records.jobs import sql, transitions
 from leasekit.records.jobs.events import describe_retry
-from leasekit.records.jobs.rows import Changes, parse_job, transact
+from leasekit.records.jobs.rows import Changes, parse_job, transact, use_indexes
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.jobs.transitions import AttemptState, JobRecord
 from leasekit.records.steps.sql import CLEAR_REPEATABLE_STEPS
@@ -87,7 +87,7 @@ def retry_page(
 
     recorder, (lock, parameters) = recorder_for(store.session), with_list(sql.LIST_JOBS, page)
     queries = [(f"{lock} {{skip_locked}}", parameters), with_list(sql.LIST_LEASES, page)]
-    count, events = transact(store.session, queries, apply)
+    count, events = transact(store.session, [*use_indexes(store.session), *queries], apply)
     for event in events:
         log_event(event)
     return count

@@ -34,6 +34,14 @@ def transact[Result](
     return retry.transact(session, [*queries, (schema.GET_VERSION, {})], check_and_apply)
 
 
+def use_indexes(session: Session) -> list[Query]:
+    """Return the query, without a result, that precedes statements with a list of names.
+
+    If its statistics are old, PostgreSQL would otherwise read a whole table for a short list.
+    """
+    return [("SET LOCAL enable_seqscan = off", {})] if session.backend.is_server else []
+
+
 def job_queries(name: str) -> list[Query]:
     """Return the queries that lock a job's row, and then read its lease, sink row and intents."""
     return [(template, {"name": name}) for template in _JOB_QUERIES]

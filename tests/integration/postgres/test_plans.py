@@ -179,6 +179,8 @@ class PlanTest(PostgresMixin, HoldTestCase):
                 function("open/999", db=db)
             leasekit.status("open/999", db=db)
             leasekit.forget("done/1", db=db)
+            leasekit.retry(*(f"open/{number}" for number in range(900, 920)), db=db)
+            leasekit.forget(*(f"done/{number}" for number in range(10, 30)), db=db)
 
     def hold(self):
         with leasekit.hold("once", once=True) as held, psycopg.connect(self.url) as connection:
