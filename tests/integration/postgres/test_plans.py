@@ -166,7 +166,9 @@ class PlanTest(PostgresMixin, HoldTestCase):
             tasks = Tasks(db, keep=0)
             task = tasks.task(name="task", lock="{key}", priority=1, every=3600)(run)
             names = [task.add(number // 2) for number in range(JOBS // 2)]
-            with suppress(KeyboardInterrupt):
+            # On a slow machine, a second pass would remove the jobs before `forget` does.
+            one_pass = mock.patch("leasekit.queue.tasks.cleaner.MIN_PAUSE_SECONDS", 3600)
+            with one_pass, suppress(KeyboardInterrupt):
                 tasks.work(concurrency=4)
             leasekit.forget(*names, db=db)
 
