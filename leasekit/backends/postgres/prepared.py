@@ -16,8 +16,9 @@ MIN_USES: Final = 3  # a statement that runs less often gains nothing
 MAX_STATEMENTS: Final = 200  # that one connection keeps track of
 # The server keeps a plan until the table is analyzed, even if it has since grown a thousandfold.
 MAX_PLAN_AGE_SECONDS: Final = 1.0
+NO_TABLE_SCANS: Final = "SET LOCAL enable_seqscan = off"
 # With these settings, a lookup has the same plan for a table of any size, so that plan can stay.
-USE_INDEXES: Final = "SET LOCAL enable_seqscan = off; SET LOCAL enable_sort = off;"
+USE_INDEXES: Final = f"{NO_TABLE_SCANS}; SET LOCAL enable_sort = off;"
 
 Values = tuple[str | int | None, ...]
 NamedValues = Mapping[str, str | int | None]

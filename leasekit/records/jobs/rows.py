@@ -13,6 +13,7 @@ from leasekit.records.jobs.outcomes import NO_RESULT, JobResult, Reason, ReasonK
 from leasekit.records.jobs.transitions import NO_TASK, AttemptState, JobRecord, TaskColumns
 from leasekit.records.leases import statements
 from leases import LeaseRow, SinkRow
+lazy from leasekit.backends.postgres.prepared import NO_TABLE_SCANS
 lazy from leasekit.records.tasks import consequences
 
 # These are faster than a call of the class. They also map the NULL of a name that is not a job.
@@ -39,7 +40,7 @@ def use_indexes(session: Session) -> list[Query]:
 
     If its statistics are old, PostgreSQL would otherwise read a whole table for a short list.
     """
-    return [("SET LOCAL enable_seqscan = off", {})] if session.backend.is_server else []
+    return [(NO_TABLE_SCANS, {})] if session.backend.is_server else []
 
 
 def job_queries(name: str) -> list[Query]:
