@@ -1,9 +1,10 @@
 """Automatically renewed leases, fenced file publishing and a job queue, built on `leases`.
 
 `hold` runs a block under a lease, and `edit` changes a shared file. `work` runs the jobs in a
-queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.tasks`
-runs decorated functions as jobs. `leasekit.coroutines` has asyncio versions of `hold`, `edit`,
-`add`, `work` and `result`. `leasekit.sql` fences the application's own database transactions.
+queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `list_jobs`,
+`list_workers`, `list_schedules` and `check_health` show what is running. `leasekit.tasks` runs
+decorated functions as jobs. `leasekit.coroutines` has asyncio versions of `hold`, `edit`, `add`,
+`work`, `result` and the lists. `leasekit.sql` fences the application's own database transactions.
 `Held.effect` keeps retries from repeating an external call, and `resolve` settles one whose outcome
 is unknown. `Held.tool` does the same for an agent's tools, and `leasekit.langgraph` fences its
 checkpoints. `history` returns what happened to each name, within the limits that `retention` sets.
@@ -69,14 +70,19 @@ if TYPE_CHECKING:
     from leasekit.holds.files.edit import HeldCopy, edit
     from leasekit.holds.held import Held, current
     from leasekit.holds.hold import hold
+    from leasekit.queue.activity import ScheduleStatus, WorkerStatus, list_schedules, list_workers
     from leasekit.queue.api import add, add_many, cancel, resolve, retry, wake
     from leasekit.queue.details import Details, StepStatus
     from leasekit.queue.forgetting import forget
+    from leasekit.queue.health import Problem, check_health
+    from leasekit.queue.job_list import list_jobs
+    from leasekit.queue.job_status import Job, UnknownEffect
     from leasekit.queue.results import result
-    from leasekit.queue.status import Job, Status, UnknownEffect, status
+    from leasekit.queue.status import Status, status
     from leasekit.queue.work import work
     from leasekit.records.events.reader import Event, history
     from leasekit.records.events.retention import Retention, retention
+    from leasekit.records.jobs.progress import Progress
 
 __all__ = [
     "Cancelled",
@@ -102,9 +108,12 @@ __all__ = [
     "LeasesError",
     "NotPerformed",
     "OutcomeUnknown",
+    "Problem",
+    "Progress",
     "ResultUnavailable",
     "Retention",
     "Retry",
+    "ScheduleStatus",
     "SchemaTooNew",
     "ServerBusy",
     "ServerError",
@@ -116,15 +125,20 @@ __all__ = [
     "TransactionConflict",
     "Unfit",
     "UnknownEffect",
+    "WorkerStatus",
     "add",
     "add_many",
     "cancel",
+    "check_health",
     "connect",
     "current",
     "edit",
     "forget",
     "history",
     "hold",
+    "list_jobs",
+    "list_schedules",
+    "list_workers",
     "resolve",
     "result",
     "retention",
@@ -145,7 +159,13 @@ _LAZY_EXPORTS: Final = {
     **dict.fromkeys(("retention", "Retention"), "records.events.retention"),
     "forget": "queue.forgetting",
     "result": "queue.results",
-    **dict.fromkeys(("status", "Job", "Status", "UnknownEffect"), "queue.status"),
+    **dict.fromkeys(("status", "Status"), "queue.status"),
+    **dict.fromkeys(("Job", "UnknownEffect"), "queue.job_status"),
+    "Progress": "records.jobs.progress",
+    "list_jobs": "queue.job_list",
+    **dict.fromkeys(("list_workers", "WorkerStatus"), "queue.activity"),
+    **dict.fromkeys(("list_schedules", "ScheduleStatus"), "queue.activity"),
+    **dict.fromkeys(("check_health", "Problem"), "queue.health"),
     **dict.fromkeys(("Details", "StepStatus"), "queue.details"),
     "work": "queue.work",
     # Not in __all__: they require psycopg, and `import *` must work without it.

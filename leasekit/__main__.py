@@ -25,7 +25,7 @@ SUBCOMMANDS: Final = {
     "work": "run a command for each job in the queue",
     "effect": "run a command at most once across the attempts at a job",
     "result": "print the result of a job",
-    "status": "show the jobs in the queue and the leases that are held",
+    "status": "show the jobs, the workers, the schedules and their health",
     "log": "show what happened to jobs, runs and edits",
     "cancel": "cancel jobs or revoke leases",
     "retry": "requeue jobs that were cancelled or given up",

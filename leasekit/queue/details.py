@@ -5,8 +5,8 @@ from itertools import batched
 from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import Backend, Query, Row, with_list
-from leasekit.backends.retry import is_transient
-from leasekit.errors import JobFailed, JobUnfinished, ResultUnavailable, ServerError
+from leasekit.backends.retry import suppress_refusal
+from leasekit.errors import JobFailed, JobUnfinished, ResultUnavailable
 from leasekit.queue.results import parse_result
 from leasekit.records.events import sql as event_sql
 from leasekit.records.events.reader import Event, has_history, parse_event, real_path
@@ -131,7 +131,7 @@ class DetailsReader:
             (f"{list_steps} {report_sql.STEP_ORDER}", parameters),
         )
         for name, payload, *columns in jobs:
-            with_payload = details[name]._replace(payload=_decode(payload))
+            with_payload = details[name]._replace(payload=decode_stored(payload))
             details[name] = self._with_result(with_payload, name, tuple(columns))
         steps: dict[str, list[Row]] = {}
         for row in step_rows:
@@ -155,13 +155,10 @@ class DetailsReader:
             (f"{{frequent}} {each}", {"name": name}) for name in names for each in HISTORY
         ]
         if queries and self._has_history:
-            try:
+            with suppress_refusal():
                 results = self._backend.read(*queries).results
                 return list(map(_parse_history, batched(results, len(HISTORY), strict=True)))
-            except ServerError as error:
-                if is_transient(error):
-                    raise
-                self._has_history = False  # this role may not read it
+            self._has_history = False
         return [Details()] * len(names)
 
 
@@ -192,7 +189,7 @@ def _describe_step(step: str, fence: int, effect: Effect) -> StepStatus:
         key=effect.key,
         state=effect.state,
         attempt=effect.attempt,
-        result=_decode(effect.result),
+        result=decode_stored(effect.result),
         error=effect.result_error,
         repeat=bool(effect.may_repeat),
         supplied=effect.is_supplied(),
@@ -205,7 +202,7 @@ def _describe_step(step: str, fence: int, effect: Effect) -> StepStatus:
     return status
 
 
-def _decode(text: str | None) -> Any:
+def decode_stored(text: str | None) -> Any:
     """Return a stored value, or its text if a manual change has made it invalid."""
     try:
         return values.decode("the value", text)

@@ -16,9 +16,11 @@ from leasekit.queue.api import call_with_store, unresolved_error
 from leasekit.records.events.recorder import prune_expired
 from leasekit.records.jobs import pages
 from leasekit.records.jobs import sql as job_sql
+from leasekit.records.jobs.names import check_queue_name
 from leasekit.records.jobs.store import JobStore
 from leasekit.records.steps.intents import list_open_intents
 from leases import LARGEST, check_name, to_seconds
+lazy from leasekit.records.tasks import schedules
 
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
 
@@ -62,6 +64,18 @@ def forget(
 def forget_with_prefix(prefix: str, before: float | None, db: DatabaseArgument) -> int:
     """Forget the finished jobs with a prefix or, with `before`, those of them that it selects."""
     return _run_and_erase(partial(_forget, (), before, prefix), db)
+
+
+def forget_schedule(task: str, queue: str, db: DatabaseArgument) -> None:
+    """Retire a schedule. Raise ValueError if `list_schedules` does not have it."""
+    check_name("the task", task)
+    check_queue_name(queue)
+
+    def retire(store: JobStore) -> bool:
+        return retry_briefly(partial(schedules.retire, queue, task, store.session))
+
+    if not call_with_store(locate_existing(db), retire):
+        raise ValueError(f"task {task!r} has no schedule in queue {queue!r}")
 
 
 def forget_in_pages(names: Sequence[str], db: DatabaseArgument) -> Iterator[str]:

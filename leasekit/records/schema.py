@@ -15,6 +15,7 @@ GENERATION_TABLE: Final = "leases_generation"
 EFFECT_TABLE: Final = "leases_effect"
 LOCK_TABLE: Final = "leases_lock"
 SCHEDULE_TABLE: Final = "leases_schedule"
+WORKER_TABLE: Final = "leases_worker"
 DEFAULT_QUEUE: Final = "default"
 
 GET_VERSION: Final = "SELECT max(version) FROM leases_schema"
@@ -49,6 +50,7 @@ QUEUE_COLUMNS: Final = {
     )""",
     "lock_waits": "{integer} NOT NULL DEFAULT 0",
     "reason": "{text}",
+    "error_type": "{text}",
     "queue": f"{{text}} NOT NULL DEFAULT '{DEFAULT_QUEUE}'",
     "priority": "{integer} NOT NULL DEFAULT 0",
     "ready_at": "{integer} NOT NULL DEFAULT 0",
@@ -57,11 +59,14 @@ QUEUE_COLUMNS: Final = {
     "lock_name": "{text}",
     "origin": "{text}",
     "added_at": "{integer} NOT NULL DEFAULT 0",
+    "started_at": "{integer} NOT NULL DEFAULT 0",
+    "finished_at": "{integer} NOT NULL DEFAULT 0",
     "unique_key": "{text}",
     "parent": "{text}",
     "parent_generation": "{text}",
     "left_by": "{text}",
     "earlier_owners": "{text}",
+    "progress": "{text}",
     "result_error": "{text}",
     "result": "{text}",
     "payload": "{text}",
@@ -90,8 +95,24 @@ SCHEDULE_COLUMNS: Final = {
     "job": "{text}",
     "versions": "{text} NOT NULL",
     "created_at": "{integer} NOT NULL DEFAULT 0",
+    "expression": "{text} NOT NULL DEFAULT ''",
+    "timezone": "{text}",
+    "next_time": "{integer} NOT NULL DEFAULT 0",
+    "skipped_by": "{text}",
+    "skipped_since": "{integer} NOT NULL DEFAULT 0",
 }
 SCHEDULE_KEY: Final = "PRIMARY KEY (queue, task)"
+WORKER_COLUMNS: Final = {
+    "token": "{text} NOT NULL PRIMARY KEY",
+    "owner": "{text} NOT NULL",
+    "version": "{text} NOT NULL",
+    "slots": "{integer} NOT NULL",
+    "started_at": "{integer} NOT NULL",
+    "seen_at": "{integer} NOT NULL",
+    "is_draining": "{integer} NOT NULL",
+    "queues": "{text} NOT NULL",
+    "tasks": "{text}",
+}
 
 
 def _create_table(table: str, columns: Mapping[str, str], *constraints: str) -> str:
@@ -148,6 +169,7 @@ CREATE TABLE leases_effect (
         "CREATE INDEX leases_effect_open ON leases_effect (name) WHERE state = 'open'",
     ),
     LOCK_TABLE: (_create_table(LOCK_TABLE, LOCK_COLUMNS), CREATE_SCHEDULE),
+    WORKER_TABLE: (_create_table(WORKER_TABLE, WORKER_COLUMNS),),
 }
 
 

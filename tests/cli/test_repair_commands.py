@@ -14,7 +14,7 @@ from unittest import mock
 
 from leasekit import GiveUp, Retry, add, cancel, history, hold, resolve, retry, status, work
 from leasekit.cli.display.causes import digest_keys
-from leasekit.cli.display.shell import format_command
+from leasekit.util.shell import format_command
 from tests.support.commands import LEASES, CommandTest
 from tests.support.slow import slow
 

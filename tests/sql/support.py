@@ -3,9 +3,7 @@
 import sqlite3
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from leasekit import GiveUp, LeaseLost, add, hold, sql
-from leasekit.cli.display.health import list_problems
-from leasekit.queue.status import read_report
+from leasekit import GiveUp, LeaseLost, add, check_health, hold, sql
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
@@ -172,7 +170,7 @@ class OperationTestCase(SqlTestCase):
 
 
 def is_healthy():
-    return not any(list_problems(read_report([], None, None, done=False), None))
+    return not check_health()
 
 
 class WaitingTestCase(SqlTestCase):

@@ -15,13 +15,13 @@ from leasekit.backends.sqlite.backend import (
     is_database,
 )
 from leasekit.backends.urls import locate, locate_existing
-from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import check_file
 from leasekit.errors import Taken
 from leasekit.holds.files.publish import StagedFile
 from leasekit.holds.hold import hold
+from leasekit.util.shell import format_command
 from leases import LeaseLost, describe_shared_mount
 
 DESCRIPTION: Final = """\

@@ -6,10 +6,10 @@ from typing import Final
 
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import configure_output
-from leasekit.cli.display.shell import format_command, quote
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import Problem, check_database
+from leasekit.util.shell import format_command, quote
 from leasekit.util.text import escape_unprintable
 from leases import describe_shared_mount
 

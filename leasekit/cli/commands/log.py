@@ -18,6 +18,7 @@ from leasekit.records.events.model import is_problem
 from leasekit.records.events.reader import Event, HistoryReader
 from leasekit.util.suspension import allow_suspension
 from leasekit.util.text import escape_unprintable
+from leasekit.util.times import format_utc
 
 USAGE: Final = """\
 [--db PATH] [-q] [--since TIME] [--failed] [--follow]
@@ -100,19 +101,13 @@ def _follow(
         time.sleep(POLL_SECONDS)
 
 
-def to_json_object(event: Event) -> dict[str, object]:
-    """Return an event in the form that --json prints."""
-    utc = event.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    return {**event._asdict(), "time": utc}
-
-
 def _to_text(event: Event) -> str:
     line = format_event(event.name, event.epoch, event.worker, event.event, event.detail)
     return f"{format_time(event.time)}  {escape_unprintable(line)}"
 
 
 def _to_json(event: Event) -> str:
-    return json.dumps(to_json_object(event))
+    return json.dumps({**event._asdict(), "time": format_utc(event.time)})
 
 
 def _parse_since(text: str) -> float | datetime:

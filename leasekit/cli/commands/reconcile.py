@@ -17,7 +17,6 @@ from leasekit.backends.base import (
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import describe_error, print_message
-from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.cli.recovery.integrity import NoLeaseTables, check_file, lost_attempts, select_jobs
@@ -27,6 +26,7 @@ from leasekit.records.events.recorder import record_separately
 from leasekit.records.jobs import report_sql
 from leasekit.records.leases.statements import RAISE_FLOOR
 from leasekit.records.steps import sql as step_sql
+from leasekit.util.shell import format_command
 from leases import Leases, Sink
 
 DESCRIPTION: Final = """\

@@ -1,18 +1,23 @@
 """`leases result`: print the result of a job."""
 
 import json
+import os
+import time
 from collections.abc import Sequence
-from typing import Final
+from contextlib import closing
+from typing import Any, Final
 
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser, parse_duration_or_forever
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable
 from leasekit.queue import results
 from leasekit.util.suspension import allow_suspension
+lazy from leasekit.cli.display.progress_bar import ProgressBar
 
 DESCRIPTION: Final = """\
 Print the result of a job as one line of JSON: what its command wrote to
-$LEASE_RESULT, or null if it wrote nothing. Does not modify the database."""
+$LEASE_RESULT, or null if it wrote nothing. While it waits, it draws the job's
+progress if standard error is a terminal. Does not modify the database."""
 EPILOG: Final = f"""\
 exit status:
     0  the result was printed
@@ -55,8 +60,21 @@ def result(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv, ResultOptions())
     try:
         with usage_errors():
-            value = results.result(options.name, wait=options.wait, db=options.db)
+            value = _wait_for_result(options)
     except (JobNotFound, ResultUnavailable, JobUnfinished, JobFailed) as error:
         raise CommandError(ERROR_STATUSES[type(error)], str(error)) from None
     print(json.dumps(value))  # ASCII, so that it cannot send commands to a terminal
     return 0
+
+
+def _wait_for_result(options: ResultOptions) -> Any:
+    poller = results.ResultPoller(options.name, options.wait, options.db)
+    if options.quiet or not (options.wait and os.isatty(2)):
+        return poller.wait(time.sleep)
+
+    def draw_and_sleep(seconds: float) -> None:
+        bar.update()
+        time.sleep(seconds)
+
+    with closing(ProgressBar(poller.backend, options.name)) as bar:
+        return poller.wait(draw_and_sleep)

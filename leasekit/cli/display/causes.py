@@ -5,9 +5,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from leasekit.cli.display.shell import format_command, quote
 from leasekit.errors import CONFLICT_PREFIX, DEPARTURE_PREFIX
-from leasekit.queue.status import Job, Report, UnknownEffect
+from leasekit.queue.job_status import Job, UnknownEffect
+from leasekit.queue.status import Report
+from leasekit.util.shell import format_command, quote
 lazy from leasekit.records.jobs.values import REPR_SEPARATOR
 lazy from leasekit.records.steps.stored_format import digest
 

@@ -1,5 +1,7 @@
 """Fit text into the columns of a terminal."""
 
+import re
+from collections.abc import Iterator
 from shutil import get_terminal_size
 from typing import Final
 from unicodedata import combining, east_asian_width
@@ -8,6 +10,7 @@ MIN_COLUMNS: Final = 80
 MIN_LINES: Final = 24
 ELLIPSIS: Final = "..."
 TIME_UNITS: Final = (86400, "d"), (3600, "h"), (60, "min")
+WORD: Final = r"(?:'[^']*'|`[^`]*`|\S)+"  # what is quoted must stay in one piece, to be copied
 
 
 def screen_size() -> tuple[int, int]:
@@ -33,6 +36,24 @@ def truncate(text: str, width: int) -> str:
     while width_of(text) > width:
         text = text[:width] if len(text) > width else text[:-1]
     return text
+
+
+def shorten(text: str, width: int) -> str:
+    """Remove the end of text that is too wide."""
+    return text if width_of(text) <= width else truncate(text, width - len(ELLIPSIS)) + ELLIPSIS
+
+
+def wrap(text: str, indent: str) -> Iterator[str]:
+    """Yield the lines of text for the terminal, and indent all but the first."""
+    columns = screen_size()[0]
+    line, *words = re.findall(WORD, text)
+    for word in words:
+        if width_of(f"{line} {word}") > columns:
+            yield line
+            line = indent + word
+        else:
+            line += f" {word}"
+    yield line
 
 
 def elide_middle(text: str, width: int) -> str:

@@ -5,17 +5,18 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from leasekit.cli.display.activity import format_progress
 from leasekit.cli.display.causes import (
     format_suggestions,
     has_failed_without_result,
     suggest_resolve,
 )
-from leasekit.cli.display.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
-from leasekit.cli.display.shell import format_command
+from leasekit.cli.display.columns import format_duration, screen_size, shorten, width_of
 from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.queue.details import Details, StepStatus
-from leasekit.queue.status import Job
+from leasekit.queue.job_status import Job
 from leasekit.records.events.reader import Event
+from leasekit.util.shell import format_command
 from leasekit.util.text import escape_unprintable
 
 LABEL_WIDTH: Final = len("first error")
@@ -41,8 +42,9 @@ def format_job(job: Job, db: str | None, *, abbreviate: bool) -> Iterator[str]:
     details = job.details or Details()
     fields = [("name", job.name), ("state", _describe_state(job))]
     if job.queue is not None:
-        fields += ("queue", job.queue), ("priority", str(job.priority))
-        fields.append(("payload", _format_value(details.payload, abbreviate=abbreviate)))
+        fields += _list_job_fields(job)
+        label = "arguments" if job.task else "payload"
+        fields.append((label, _format_value(job.arguments, abbreviate=abbreviate)))
         if details.result_error is not None:
             fields.append(("no result", details.result_error))
         elif job.state == "done":
@@ -58,9 +60,35 @@ def format_job(job: Job, db: str | None, *, abbreviate: bool) -> Iterator[str]:
         yield from ("", "recent history")
         for event in details.history:
             line = escape_unprintable(f"  {_describe_event(event)}")
-            yield _shorten(line, screen_size()[0]) if abbreviate else line
+            yield shorten(line, screen_size()[0]) if abbreviate else line
     for heading, suggestions in _list_repairs(job, details, db):
         yield from ("", escape_unprintable(heading), *format_suggestions(suggestions))
+
+
+def _list_job_fields(job: Job) -> list[tuple[str, str]]:
+    """Return the labels and the texts of those that the job has."""
+    holder = job.lock_holder
+    fields = {
+        "progress": job.progress and format_progress(job.progress),
+        "task": job.task,
+        "queue": job.queue,
+        "priority": str(job.priority),
+        "lock": job.lock,
+        "  held by": holder and holder.name,
+        "  which is": holder and _describe_holder(holder),
+        "parent": job.parent,
+        "added": job.added_at and format_time(job.added_at),
+        "started": job.started_at and format_time(job.started_at),
+        "finished": job.finished_at and format_time(job.finished_at),
+        "error type": job.error_type,
+    }
+    return [(label, text) for label, text in fields.items() if isinstance(text, str)]
+
+
+def _describe_holder(holder: Job) -> str:
+    if holder.state == "running" and holder.started_at:
+        return f"running on {holder.owner} since {format_time(holder.started_at)}"
+    return f"{holder.state}, but its handler may still be running"
 
 
 def _format_field(label: str, text: str) -> str:
@@ -97,12 +125,8 @@ def _format_value(value: object, *, abbreviate: bool) -> str:
     width = MAX_VALUE_LINES * screen_size()[0] - LABEL_WIDTH
     if abbreviate and width_of(text) > width:
         note = f" ({len(text):,} characters; use --json)"
-        return _shorten(text, width - len(note) - len("  ")) + note
+        return shorten(text, width - len(note) - len("  ")) + note
     return text
-
-
-def _shorten(text: str, width: int) -> str:
-    return text if width_of(text) <= width else truncate(text, width - len(ELLIPSIS)) + ELLIPSIS
 
 
 def _format_steps(steps: tuple[StepStatus, ...], *, abbreviate: bool) -> Iterator[str]:

@@ -1,36 +1,39 @@
-"""`leases status` without a name: the counts, the table of jobs, and the causes of failures."""
+"""`leases status` without a name: the counts, the workers, the schedules, problems and jobs."""
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import Final
 
+from leasekit.cli.display.activity import format_row, format_schedules, format_workers, name_task
 from leasekit.cli.display.causes import (
     Cause,
     find_causes,
+    format_filters,
     format_suggestions,
     suggest_repair,
 )
 from leasekit.cli.display.columns import (
-    MIN_COLUMNS,
     elide_middle,
-    format_duration,
     pad,
     screen_size,
     truncate,
     width_of,
+    wrap,
 )
-from leasekit.cli.display.shell import format_command
-from leasekit.queue.status import Job, Report
-from leasekit.records.schema import DEFAULT_QUEUE
+from leasekit.cli.display.job_table import fit_table, format_table
+from leasekit.queue.health import HealthCheck, Problem
+from leasekit.queue.job_status import OPEN_STATES, StatusRow
+from leasekit.queue.status import Report
+from leasekit.records.schema import WORKER_TABLE
+from leasekit.util.shell import format_command
 from leasekit.util.text import escape_unprintable
+from leasekit.util.times import from_unix_ms
 
 MAX_ROWS: Final = 15  # in an abbreviated table
-MAX_NAME_WIDTH: Final = 30  # in an abbreviated table
-MAX_QUEUE_WIDTH: Final = 12  # in an abbreviated table
-FIXED_COLUMNS_WIDTH: Final = 35  # state, attempts, time left, and the gaps between all columns
-TABLE_FRAME_LINES: Final = 3  # the blank line, the headings, and the number of omitted rows
-HEADINGS: Final = "name", "queue", "state", "attempts", "time left", "worker or error"
+MAX_LABEL_WIDTH: Final = 36  # in the counts; a longer label shifts the rest of its row
+MIN_FREE_LINES: Final = 12  # for the causes and the table, however many lines precede them
+GROUPED_KINDS: Final = "given up", "unknown"  # the causes account for these problems and states
 STATE_ORDER: Final = (
     "running",
     "held",
@@ -44,38 +47,99 @@ STATE_ORDER: Final = (
 
 
 def format_overview(
-    report: Report, filters: Sequence[str], db: str | None, *, abbreviate: bool
+    report: Report,
+    health: HealthCheck,
+    problems: Sequence[Problem],
+    db: str | None,
+    *,
+    abbreviate: bool,
 ) -> Iterator[str]:
-    """Yield the lines. With `abbreviate` they fit one screen, of which the causes get most."""
-    counts = [f"{count:9,} {state}" for state, count in report.counts().items() if count]
-    free_lines = screen_size()[1] - len(counts) - 1 if abbreviate else math.inf  # and the prompt
-    causes = list(_format_causes(report, filters, db, free_lines))
-    yield from counts
-    max_rows = min(MAX_ROWS, free_lines - _count_lines(causes) - TABLE_FRAME_LINES)
+    """Yield the lines.
+
+    With `abbreviate`, the causes and then the table get what is left of the screen.
+    """
+    lines = [
+        *_format_counts(report, abbreviate=abbreviate),
+        *_format_activity(report, health, abbreviate=abbreviate),
+    ]
+    attention = list(_format_problems(problems, abbreviate=abbreviate))
+    free_lines = math.inf
+    if abbreviate:  # the heading and the prompt take three more
+        free_lines = max(MIN_FREE_LINES, screen_size()[1] - _count_lines(lines + attention) - 3)
+    causes = list(_format_causes(report, db, free_lines))
+    if attention or causes:
+        lines += "", "needs attention", *attention, *(causes if attention else causes[1:])
+    yield from lines
+    if abbreviate:
+        yield from _fit_jobs(report, free_lines - _count_lines(causes))
+    elif report.count_listed():
+        yield ""
+        yield from format_table(lambda: _list_rows(report, STATE_ORDER), report.now)
+
+
+def _format_counts(report: Report, *, abbreviate: bool) -> Iterator[str]:
+    """Yield a row for each task, for the plain jobs of each queue, and for the holds."""
+    rows = []
+    for (queue, task), counts in report.groups().items():
+        if queue is None:
+            label = "holds"
+        else:
+            label = f"task {name_task(task, queue)}" if task else f"queue {queue}"
+        listed = ", ".join(f"{count:,} {state}" for state, count in counts.items())
+        rows.append((escape_unprintable(label), listed))
+    width = min(max((width_of(label) for label, _ in rows), default=0), MAX_LABEL_WIDTH)
+    for label, listed in rows:
+        yield from format_row(pad(label, width), listed, abbreviate=abbreviate)
+
+
+def _format_activity(report: Report, health: HealthCheck, *, abbreviate: bool) -> Iterator[str]:
+    now = from_unix_ms(report.now)
+    if health.workers:
+        yield from ("", *format_workers(health.workers, now, abbreviate=abbreviate))
+    elif health.workers is None:
+        yield from ("", f"the workers are not shown, because this role cannot read {WORKER_TABLE}")
+    elif health.schedules or any(report.counts()[state] for state in OPEN_STATES):
+        yield from ("", "no workers are listed")
+    if health.schedules:
+        yield from ("", *format_schedules(health.schedules, now, abbreviate=abbreviate))
+
+
+def _format_problems(problems: Sequence[Problem], *, abbreviate: bool) -> Iterator[str]:
+    for problem in problems:
+        if problem.kind not in GROUPED_KINDS:
+            message = escape_unprintable(problem.message)
+            yield from wrap(message, "  ") if abbreviate else [message]
+
+
+def _list_rows(report: Report, states: Sequence[str]) -> Iterator[StatusRow]:
+    return chain.from_iterable(map(report.rows, states))
+
+
+def _fit_jobs(report: Report, free_lines: float) -> Iterator[str]:
+    """Yield as much of the table as fits, with the number of the jobs that it omits."""
+    free_lines -= 2  # the blank line, and that number
     states, count = list(STATE_ORDER), report.count_listed()
-    if abbreviate and count > max_rows:
-        for state in "unknown", "given up":  # the causes account for them
+    if count > min(MAX_ROWS, free_lines // 2):
+        for state in GROUPED_KINDS:
             states.remove(state)
             count -= report.counts().get(state, 0)
+    shown = []
+    for lines in fit_table(list(islice(_list_rows(report, states), MAX_ROWS)), report.now):
+        if (free_lines := free_lines - _count_lines(lines)) < 0:
+            break
+        shown.append(lines)
+    if shown_count := len(shown[1:]):
+        yield from chain([""], *shown)
+    if count > shown_count:
+        omitted = f"{count - shown_count:,} more" if shown_count else f"{count:,} other jobs"
+        yield f"and {omitted}; use --json to list all"
 
-    def list_shown() -> Iterator[Job]:
-        jobs = chain.from_iterable(map(report.jobs, states))
-        return islice(jobs, int(max_rows) if abbreviate else None)
 
-    if count and max_rows > 0:
-        yield ""
-        yield from _format_table(list_shown, abbreviate=abbreviate)
-        if abbreviate and count > max_rows:
-            yield f"and {count - max_rows:,} more; use --json to list all"
-    yield from causes
-
-
-def _format_causes(
-    report: Report, filters: Sequence[str], db: str | None, free_lines: float
-) -> Iterator[str]:
+def _format_causes(report: Report, db: str | None, free_lines: float) -> Iterator[str]:
     """Yield the causes that fit in that many lines, and at least one."""
     causes, omitted_count = find_causes(report)
     abbreviate = free_lines < math.inf
+    filters = format_filters(report.filters.queue, report.filters.prefix)
     full_listing = format_command("status", (), *filters, db=db) + " | more"
     for index, cause in enumerate(causes):
         lines = ["", *_describe_cause(cause, full_listing, abbreviate=abbreviate)]
@@ -115,37 +179,3 @@ def _count_lines(lines: list[str]) -> int:
     """Return the number of lines that the terminal needs, after wrapping the long ones."""
     columns = screen_size()[0]
     return sum(max(1, math.ceil(width_of(line) / columns)) for line in lines)
-
-
-def _format_table(list_shown: Callable[[], Iterator[Job]], *, abbreviate: bool) -> Iterator[str]:
-    name_width, queue_width = len(HEADINGS[0]), len(HEADINGS[1])
-    has_named_queues = False
-    for job in list_shown():
-        name_width = max(name_width, width_of(escape_unprintable(job.name)))
-        queue_width = max(queue_width, width_of(escape_unprintable(job.queue or "")))
-        has_named_queues |= job.queue not in (None, DEFAULT_QUEUE)
-    name_width = min(name_width, MAX_NAME_WIDTH if abbreviate else MIN_COLUMNS)
-    if abbreviate:
-        queue_width = min(queue_width, MAX_QUEUE_WIDTH)
-    table_width = screen_size()[0]
-    for name, queue, state, attempts, time_left, detail in chain(
-        [HEADINGS], map(_to_cells, list_shown())
-    ):
-        start = pad(elide_middle(name, name_width) if abbreviate else name, name_width)
-        if has_named_queues:
-            start += "  " + pad(elide_middle(queue, queue_width), queue_width)
-        if abbreviate:
-            detail = truncate(detail, table_width - width_of(start) - FIXED_COLUMNS_WIDTH)
-        yield f"{start}  {state:10}  {attempts:>8}  {time_left:>9}  {detail}".rstrip()
-
-
-def _to_cells(job: Job) -> tuple[str, ...]:
-    detail = job.owner if job.state in ("running", "held") else job.reason
-    return (
-        escape_unprintable(job.name),
-        escape_unprintable(job.queue or ""),
-        job.state,
-        "" if job.state in ("held", "unknown") and job.queue is None else str(job.attempts),
-        format_duration(job.seconds),
-        escape_unprintable(detail or ""),
-    )

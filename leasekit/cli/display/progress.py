@@ -6,13 +6,13 @@ from typing import Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.cli.display.messages import print_message
-from leasekit.queue.worker.loop import Worker
+lazy from leasekit.queue.worker.loop import Worker
 
 INTERVAL_SECONDS: Final = 1.0
 MAX_TIME_FRACTION: Final = 1 / 50  # for counting the jobs that are left, in a very long queue
 
 
-class Progress:
+class WorkerProgress:
     """Prints a line when the numbers have changed, at most once a second.
 
     It does not redraw one line, because the commands write to the same terminal.
@@ -29,7 +29,7 @@ class Progress:
         if not self._is_enabled or (now := time.monotonic()) < self._next_update:
             return
         counts = self._worker.done_count, len(self._worker.given_up), running_count
-        if counts == self._shown or not _is_in_foreground():
+        if counts == self._shown or not is_in_foreground():
             return
         self._shown = counts
         try:
@@ -43,7 +43,7 @@ class Progress:
     def finish(self) -> None:
         """Print the final numbers, if the worker finished any job."""
         has_finished_jobs = self._worker.done_count or self._worker.given_up
-        if self._is_enabled and has_finished_jobs and _is_in_foreground():
+        if self._is_enabled and has_finished_jobs and is_in_foreground():
             print_message(self._describe_finished())
 
     def _describe_finished(self) -> str:
@@ -53,7 +53,8 @@ class Progress:
         return ", ".join([f"{self._worker.done_count:,} done", *failures])
 
 
-def _is_in_foreground() -> bool:
+def is_in_foreground() -> bool:
+    """Return whether this process may write to the terminal on standard error."""
     try:
         return os.tcgetpgrp(2) == os.getpgrp()
     except OSError:  # it is not the controlling terminal, so job control does not apply

@@ -10,7 +10,7 @@ from typing import Final
 
 from leasekit.cli.exits import CommandError, ExitStatus
 from leasekit.cli.process.process_table import read_environment
-lazy from leasekit.cli.display.shell import quote
+lazy from leasekit.util.shell import quote
 
 COERCED_LOCALES: Final = "C.UTF-8", "C.utf8", "UTF-8"  # see PEP 538
 

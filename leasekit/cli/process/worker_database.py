@@ -10,9 +10,9 @@ from typing import Final
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database
 from leasekit.backends.urls import DB_VARIABLE, locate
-from leasekit.cli.display.shell import quote
 from leasekit.holds.default_database import is_same_database
 from leasekit.records.steps.stored_format import digest
+from leasekit.util.shell import quote
 
 WORKER_VARIABLE: Final = "LEASE_WORKER"
 

@@ -82,7 +82,9 @@ class Cron:
             )
         fields = map(_Field.parse, FIELDS, texts, strict=True)
         minutes, hours, self._days, self._months, weekdays = fields
-        self.version = f"{' '.join(texts)} {zone}"
+        self.expression = " ".join(texts)
+        self.timezone: str | None = str(zone)
+        self.version = f"{self.expression} {zone}"
         self._zone = zone
         self._times = [time(hour, minute) for hour, minute in product(hours, minutes)]
         self._weekdays = {weekday % 7 for weekday in weekdays}

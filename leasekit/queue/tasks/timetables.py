@@ -6,6 +6,7 @@ from typing import Final
 lazy import zoneinfo
 
 from leasekit.errors import MAX_DELAY_SECONDS
+from leasekit.records.events.model import format_seconds
 from leases import check_name, to_seconds
 lazy from leasekit.queue.tasks.cron import Cron
 lazy from leasekit.records.tasks.schedules import Timetable
@@ -16,8 +17,13 @@ MIN_INTERVAL_SECONDS: Final = 0.1  # a worker looks at the time about twice as o
 class Interval:
     """A `Timetable` whose times are the multiples of an interval."""
 
+    timezone: str | None = None
+
     def __init__(self, interval_ms: int) -> None:
         self.version = f"every {interval_ms} ms"
+        is_exact = interval_ms % 1000 == 0  # in the units of `format_seconds`
+        interval = format_seconds(interval_ms / 1000) if is_exact else f"{interval_ms}ms"
+        self.expression = f"every {interval}"
         self._interval_ms = interval_ms
 
     def find_times(self, now: int) -> tuple[int, int]:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from leasekit.errors import EffectResultUnavailable, GiveUp, Retry, is_final
 from leasekit.holds.stop import is_limit_error
 from leasekit.holds.suspects import Suspected
-from leasekit.records.events.exceptions import describe_exception, walk_exceptions
+from leasekit.records.events.exceptions import describe_exception, name_type, walk_exceptions
 from leasekit.records.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
 from leasekit.records.jobs.lock_waits import Blockage, find_blockage
 from leasekit.records.jobs.outcomes import JobResult, Verdict, VerdictKind
@@ -24,6 +24,11 @@ class HandlerExit(NamedTuple):
     stops_worker: bool = False  # whether the worker raises `error`
 
 
+def to_verdict(kind: VerdictKind, reason: str, error: BaseException | None) -> Verdict:
+    """Return a verdict whose reason describes `error`, if there is one."""
+    return Verdict(kind, reason, error_type=None if error is None else name_type(error))
+
+
 def returned(result: JobResult) -> HandlerExit:
     """Describe a success."""
     return HandlerExit(Verdict(VerdictKind.SUCCEEDED, "", result))
@@ -33,13 +38,13 @@ def failed(
     reason: str, error: BaseException | None = None, *, stops_worker: bool = False
 ) -> HandlerExit:
     """Describe a failure."""
-    return HandlerExit(Verdict(VerdictKind.FAILED, reason), error, stops_worker)
+    return HandlerExit(to_verdict(VerdictKind.FAILED, reason, error), error, stops_worker)
 
 
 def refused(reason: str, error: BaseException | None = None) -> HandlerExit:
     """Describe work that has run, but cannot count as a success."""
     reason += "; the job has run, so check what it has done before you retry it"
-    return HandlerExit(Verdict(VerdictKind.GAVE_UP, reason), error)
+    return HandlerExit(to_verdict(VerdictKind.GAVE_UP, reason, error), error)
 
 
 def stopped(error: BaseException | None = None) -> HandlerExit:
@@ -51,7 +56,7 @@ def stopped(error: BaseException | None = None) -> HandlerExit:
 def blocked(blockage: Blockage, error: BaseException | None = None) -> HandlerExit:
     """Describe a handler that did not get a lock in the application's database."""
     kind = VerdictKind.LOCKED if blockage.may_be_own else VerdictKind.BLOCKED
-    return HandlerExit(Verdict(kind, blockage.detail), error)
+    return HandlerExit(to_verdict(kind, blockage.detail, error), error)
 
 
 def raised(error: Exception) -> HandlerExit:
@@ -75,7 +80,9 @@ def raised(error: Exception) -> HandlerExit:
         return blocked(blockage, error)
     elif is_limit_error(error):  # its message says so
         summary = str(error)
-    verdict = Verdict(kind, describe_exception(error, summary), delay_ms=delay_ms)
+    verdict = Verdict(
+        kind, describe_exception(error, summary), delay_ms=delay_ms, error_type=name_type(error)
+    )
     # A traceback says nothing about a decision that no exception led to.
     is_plain = isinstance(error, GiveUp) and not (error.__cause__ or error.__context__)
     return HandlerExit(verdict, None if is_plain else error)

@@ -1,9 +1,9 @@
 """The queue worker, which claims jobs, passes them to an executor and records their outcomes.
 
 `Worker.run` is the main loop. It runs on one thread, which makes all of the worker's database calls
-except renewals. The jobs that have ended since its last turn are recorded in one transaction, which
-also claims a job for each free slot. Python handlers, commands and coroutines differ only in the
-executor.
+except those of renewals and of its `Heartbeat`. The jobs that have ended since its last turn are
+recorded in one transaction, which also claims a job for each free slot. Python handlers, commands
+and coroutines differ only in the executor.
 """
 
 import math
@@ -33,6 +33,7 @@ from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.data_loss import DataLossWatch
 from leasekit.queue.worker.exits import HandlerExit
 from leasekit.queue.worker.faults import FaultWatch
+from leasekit.queue.worker.heartbeat import Heartbeat
 from leasekit.queue.worker.polling import Poller
 from leasekit.queue.worker.reporting import (
     Reporter,
@@ -166,6 +167,7 @@ class Worker:
         self.shared_session = SharedSession(
             settings.backend, settings.busy_timeout_seconds, outage=self.outage
         )
+        self._heartbeat = Heartbeat(self, self._running)
         self._store: JobStore | None = None
         self._is_stopping = self.is_paused = False
 
@@ -185,6 +187,9 @@ class Worker:
             try:
                 with suppress(_Stopped):
                     self._run_jobs(executor)
+            except Exception:
+                self._heartbeat.has_failed = True
+                raise
             finally:
                 self._wait_for_handlers(executor)
         return self.given_up
@@ -198,6 +203,10 @@ class Worker:
         self._is_stopping = True
         for attempt in self._running.copy():
             attempt.interrupt()
+
+    def is_leaving(self) -> bool:
+        """Return whether the worker will claim no more jobs."""
+        return self._is_stopping or self.is_draining()
 
     def _run_jobs(self, executor: Executor) -> None:
         while not self._is_stopping:
@@ -283,7 +292,7 @@ class Worker:
             if attempt.seconds_past_limit() >= self.stop_seconds and attempt.time_out():
                 attempt.failure_note = ", and its handler has not returned"
                 self._conclude(attempt)
-        is_stopping = self._is_stopping or self.is_draining()
+        is_stopping = self.is_leaving()
         with suppress(*DATABASE_ERRORS):  # the next turn tries again
             for attempt in self._running:
                 is_at_risk = is_stopping or attempt.was_stopped_by_outage()
@@ -321,6 +330,7 @@ class Worker:
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
         self._poller.note_step(has_found_nothing=not (attempts or step.decisions or step.has_more))
         self._report(step.decisions)
+        self._heartbeat.renew_if_due(store.session)
         for claim in step.claims:
             self._loss_watch.note_claim(claim.job)
             self.reporter.event(claim.event, describe_start(claim.event))
@@ -384,6 +394,7 @@ class Worker:
         if self._store is None:
             return
         with closing(self._store), closing(self.scheduler), ExitStack() as cleanup:
+            cleanup.callback(self._heartbeat.close, self._store.session)
             cleanup.callback(self.timer.close)
             cleanup.callback(self.shared_session.close)
             if self.settings.output_pattern:
@@ -446,6 +457,7 @@ class Worker:
         if self._store is None:
             self._store = self.wait_out(self._new_store)
             self.shared_session.owner_session = self._store.session
+            self._heartbeat.start()
         return self._store
 
     def _new_store(self) -> JobStore:
@@ -475,6 +487,8 @@ class Worker:
         if state.is_drained or clock() >= self._check_access_at_ms:
             self.wait_out(partial(check_row_security, store.session))
             self._check_access_at_ms = clock() + CHECK_ACCESS_MS
+        if not self._running:  # which would go unsupervised during a wait for the write lock
+            self._heartbeat.renew_if_due(store.session)
         return state
 
     def _request(self, slots: int) -> ClaimRequest:

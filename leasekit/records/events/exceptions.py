@@ -29,6 +29,13 @@ def describe_exception(error: BaseException, summary: str = "") -> str:
     return text
 
 
+def name_type(error: BaseException) -> str:
+    """Return the name of an exception's type, after that of its module unless it is built in."""
+    kind = type(error)
+    name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
+    return name.encode("unicode_escape").decode()  # which any database can store
+
+
 def list_members(error: BaseException) -> tuple[BaseException, ...]:
     """Return the members of an exception group, or of its backport, and otherwise nothing."""
     is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)

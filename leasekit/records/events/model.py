@@ -23,7 +23,7 @@ StepKind = Literal[
     "effect_rejected",
     "add_skipped",
 ]
-JobKind = Literal["given_up", "unknown"]
+JobKind = Literal["given_up", "unknown", "time_skipped"]
 OperatorKind = Literal[
     "cancelled", "retried", "resolved", "forgotten", "reconciled", "retention_changed"
 ]

@@ -14,10 +14,9 @@ from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.records.events import sql
 from leasekit.records.events.model import TRACEBACK_SEPARATOR
+from leasekit.util.times import MILLISECOND, UNIX_EPOCH, from_unix_ms
 from leases import check_name, raise_if_interrupt, to_seconds
 
-UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-MILLISECOND: Final = timedelta(milliseconds=1)
 # On PostgreSQL, an event can become visible after one with a higher number. A follower keeps
 # looking for the missing numbers for this long. Those of a rollback never appear.
 GAP_TIMEOUT_SECONDS: Final = 60.0
@@ -217,7 +216,7 @@ def parse_event(row: Row) -> Event:
     """Convert a row of the table."""
     number, recorded_at, name, epoch, worker, kind, text = row
     detail, _, traceback = text.partition(TRACEBACK_SEPARATOR)
-    event = Event(number, UNIX_EPOCH + recorded_at * MILLISECOND, name, epoch, worker, kind, detail)
+    event = Event(number, from_unix_ms(recorded_at), name, epoch, worker, kind, detail)
     if traceback:
         event.traceback = traceback
     return event

@@ -54,5 +54,6 @@ class ReasonWriter:
                 "reason": reason.text and transaction.make_storable(reason.text),
                 "reason_kind": reason.kind.value,
                 "lock_waits": reason.lock_waits,
+                "error_type": reason.error_type,
             }
             transaction.execute(sql.SET_REASON, parameters)

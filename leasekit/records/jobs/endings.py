@@ -27,6 +27,7 @@ from leasekit.records.jobs.outcomes import (
     Verdict,
     VerdictKind,
 )
+from leasekit.records.jobs.progress import Progress
 from leasekit.records.jobs.selection import GiveUpHook
 from leasekit.records.jobs.transitions import JobRecord, OpenIntent
 from leasekit.records.leases.rules import CANCEL_OWNER, is_same_grant
@@ -111,6 +112,7 @@ class Ending(NamedTuple):
     backoff_ms: Sequence[int] = ()
     is_running: bool = False  # whether its handler has yet to end
     refused_hold: RefusedHold | None = None
+    progress: Progress | None = None  # the latest that its handler has reported
 
 
 class Evidence(NamedTuple):
@@ -224,7 +226,8 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
                 kind = VerdictKind.FAILED
     if RULES[kind].is_counted:
         reason += ending.note
-    return Verdict(kind, storable_text(reason), NO_RESULT, delay_ms, reason_kind, lock_waits)
+    reason, error_type = storable_text(reason), verdict.error_type
+    return Verdict(kind, reason, NO_RESULT, delay_ms, error_type, reason_kind, lock_waits)
 
 
 def apply_rule(

@@ -29,6 +29,7 @@ class Reason(NamedTuple):
     text: str | None
     kind: ReasonKind = ReasonKind.OTHER
     lock_waits: int = 0  # how many attempts in a row were blocked; `attempts` leaves them out
+    error_type: str | None = None  # of the exception that the text describes
 
 
 NO_REASON: Final = Reason(None)
@@ -74,10 +75,11 @@ class Verdict(NamedTuple):
     reason: str = ""  # for a success, the detail of its event
     result: JobResult = NO_RESULT
     delay_ms: int = 0  # the least time until the next attempt
+    error_type: str | None = None  # as in `Reason`
     # `endings.weigh` sets these two.
     reason_kind: ReasonKind = ReasonKind.OTHER
     lock_waits: int = 0
 
     def to_reason(self) -> Reason:
         """Return what the job stores."""
-        return Reason(self.reason, self.reason_kind, self.lock_waits)
+        return Reason(self.reason, self.reason_kind, self.lock_waits, self.error_type)

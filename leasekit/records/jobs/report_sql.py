@@ -13,10 +13,13 @@ from leasekit.records.events.model import (
 )
 from leasekit.records.events.sql import has_name
 from leasekit.records.jobs.sql import (
+    DONE_LANE,
     FROM_JOB_AND_LEASE,
     HAS_NO_CALL,
     IN_QUEUE,
     IS_ABSORBED,
+    IS_RECENT,
+    PLAIN_LANE,
     RESULT_COLUMNS,
 )
 from leasekit.records.leases.statements import FROM_OPEN_INTENTS
@@ -24,9 +27,20 @@ from leasekit.records.steps.sql import EFFECT_COLUMNS, LACKS_RESULT
 
 # ---- `status`
 
-COUNT_DONE: Final = f"""
-SELECT queue, 'done', count(*), NULL FROM leases_queue AS job
-WHERE state = 'done' AND {IN_QUEUE} GROUP BY queue
+# A summary has a queue, a task, a state, a count and the earliest `_DUE_SINCE`. For most done jobs,
+# the lane in the index shows the task, so their rows need not be read.
+_LANE_SHOWS_TASK: Final = (
+    f"(lane = '{PLAIN_LANE}' OR substr(lane, 1, {len(DONE_LANE)}) = '{DONE_LANE}')"
+)
+_COUNT_DONE_BY_LANE: Final = f"""
+SELECT queue, nullif(substr(lane, {len(DONE_LANE) + 1}), ''), 'done', count(*), NULL
+FROM leases_queue AS job WHERE state = 'done' AND {IN_QUEUE} AND {_LANE_SHOWS_TASK}
+GROUP BY queue, lane
+"""
+_COUNT_OTHER_DONE: Final = f"""
+SELECT queue, task, 'done', count(*), NULL
+FROM leases_queue AS job WHERE state = 'done' AND {IN_QUEUE} AND NOT {_LANE_SHOWS_TASK}
+GROUP BY queue, task
 """
 _SHOWN_STATE: Final = """CASE
     WHEN lease.result IS NOT NULL THEN 'done' WHEN state <> 'open' THEN state
@@ -43,19 +57,23 @@ _DUE_SINCE: Final = f"""CASE
 END"""
 _FROM_JOBS: Final = f"FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {IN_QUEUE}"
 _NOT_DONE: Final = "AND state IN ('open', 'given up', 'cancelled', 'unknown')"
-SUMMARIZE_JOBS_NOT_DONE: Final = f"""
-SELECT queue, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DONE} GROUP BY 1, 2
+_SUMMARIZE_NOT_DONE: Final = f"""
+SELECT queue, task, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DONE}
+GROUP BY 1, 2, 3
 """
-_JOB_STATUS: Final = f"""
-SELECT name, {_SHOWN_STATE}, attempts, due,
-    CASE attempt_state WHEN 'uncounted' THEN lease.owner ELSE job.owner END,
-    reason, reason_kind, queue, priority, lease.owner, deadline, {_DUE_SINCE}
-{_FROM_JOBS}
+SUMMARIES: Final = _SUMMARIZE_NOT_DONE, _COUNT_DONE_BY_LANE, _COUNT_OTHER_DONE
+# The fields of a `StatusRow`.
+_STATUS_COLUMNS: Final = f"""
+name, {_SHOWN_STATE}, attempts, due,
+CASE attempt_state WHEN 'uncounted' THEN lease.owner ELSE job.owner END,
+reason, reason_kind, queue, priority, lease.owner, deadline, {_DUE_SINCE},
+number, task, lock_name, parent, added_at, started_at, finished_at, error_type, job.epoch, progress
 """
+_JOB_STATUS: Final = f"SELECT {_STATUS_COLUMNS} {_FROM_JOBS}"
 _IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"
-STATUS_OF_JOB: Final = _JOB_STATUS + "AND name = {name}"
+STATUS_OF_JOB: Final = _JOB_STATUS + " AND name = {name}"
 STATUS_OF_ALL_JOBS: Final = _JOB_STATUS + _IN_ORDER
-STATUS_OF_JOBS_NOT_DONE: Final = _JOB_STATUS + _NOT_DONE + _IN_ORDER
+STATUS_OF_JOBS_NOT_DONE: Final = f"{_JOB_STATUS} {_NOT_DONE} {_IN_ORDER}"
 # A job is notable unless it only waits, has no open intent and is not among the first few.
 _ONLY_WAITS: Final = f"(reason IS NULL AND {_SHOWN_STATE} = 'waiting')"
 STATUS_OF_NOTABLE_JOBS: Final = f"""{_JOB_STATUS} AND number IN (
@@ -69,16 +87,12 @@ STATUS_OF_NOTABLE_JOBS: Final = f"""{_JOB_STATUS} AND number IN (
     WHERE state <> 'done' AND name IN (SELECT intent.name {FROM_OPEN_INTENTS})
 ) {_IN_ORDER}
 """
-# This reads only the index. The caller corrects the totals for the notable jobs.
-COUNT_AS_WAITING: Final = f"""
-SELECT queue, 'waiting', count(*), NULL FROM leases_queue AS job
-WHERE {IN_QUEUE} {_NOT_DONE} GROUP BY state, queue
-"""
 # The same columns for other leases. The caller appends IS_NOT_JOB if the database has a queue.
 _HOLD_STATUS: Final = """
 SELECT resource,
     CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {now} THEN 'held' ELSE 'unknown' END,
-    0, 0, NULL, NULL, NULL, NULL, 0, owner, deadline, NULL
+    0, 0, NULL, NULL, NULL, NULL, 0, owner, deadline, NULL,
+    NULL, NULL, NULL, NULL, 0, 0, 0, NULL, 0, NULL
 FROM lease
 """
 _IS_HELD: Final = "(deadline > {now} AND result IS NULL)"
@@ -96,6 +110,8 @@ STATUS_OF_UNKNOWN_HOLDS: Final = f"""
 """
 STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
 IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
+
+GET_PROGRESS: Final = "SELECT progress, epoch FROM leases_queue WHERE name = {name}"
 
 # The caller appends a parenthesized list of names to these two.
 LIST_VALUES: Final = f"SELECT name, payload, {RESULT_COLUMNS} {FROM_JOB_AND_LEASE} WHERE name IN"
@@ -137,6 +153,61 @@ AND CASE WHEN epoch > attempts + {MAX_REQUEUES} THEN (
 ) END > {MAX_REQUEUES}
 AND NOT EXISTS (SELECT 1 FROM lease WHERE resource = job.name AND lease.result IS NOT NULL)
 ORDER BY number
+"""
+
+# ---- The causes of a delay
+
+STATUS_OF_RUNNING_JOBS: Final = f"""
+SELECT {_STATUS_COLUMNS} {FROM_JOB_AND_LEASE}
+WHERE state = 'open' AND attempt_state <> 'ended' AND deadline > {{now}} AND lease.result IS NULL
+ORDER BY started_at, number
+"""
+# The lock, and then the job that holds it; see `leasekit.records.tasks.locks`. The subquery keeps
+# the planner from reading all jobs.
+STATUS_OF_LOCK_HOLDERS: Final = f"""
+SELECT held_lock, {_STATUS_COLUMNS}
+FROM (SELECT name AS held_lock, job AS holder, kept_until FROM leases_lock) AS held
+JOIN leases_queue AS job ON number = (SELECT number FROM leases_queue WHERE name = holder)
+LEFT JOIN lease ON resource = name
+WHERE kept_until > {{now}} OR (deadline > {{now}} AND lease.result IS NULL)
+"""
+# For the jobs that are alike: what they have in common, their count, and the first of them.
+SUMMARIZE_OVERDUE: Final = f"""
+SELECT queue, task, lock_name, was_left, job_count,
+    (SELECT name FROM leases_queue WHERE number = first_number)
+FROM (
+    SELECT queue, task, lock_name, left_by IS NOT NULL AND {IS_RECENT} AS was_left,
+        count(*) AS job_count, min(number) AS first_number
+    {_FROM_JOBS} AND state = 'open' AND {_DUE_SINCE} < {{now}} - {{max_age_ms}}
+    GROUP BY 1, 2, 3, 4
+) AS alike ORDER BY first_number
+"""
+SUMMARIZE_IF_OVERDUE: Final = SUMMARIZE_OVERDUE.replace(IN_QUEUE, f"{IN_QUEUE} AND name = {{name}}")
+
+# ---- `list_jobs`
+
+# No index matches these, so a search follows the primary key, and ends with the page.
+PAGE_FILTERS: Final = {
+    "task": "task = {task}",
+    "queue": "queue || '' = {queue}",
+    "state": f"{_SHOWN_STATE} = {{state}}",
+    "prefix": "substr(name, 1, length({prefix})) = {prefix}",
+}
+RECENT_NUMBERS: Final = 5000
+IS_AMONG_RECENT: Final = f"""
+number > (SELECT max(number) FROM leases_queue WHERE number < {{before}}) - {RECENT_NUMBERS}
+"""
+# Each of these finds the candidates of a filter in an index, though not in their order.
+IS_IN_STORED_STATE: Final = "state = {stored_state}"
+IS_IN_INDEXED_QUEUE: Final = """
+state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND queue = {queue}
+"""
+IS_IN_NAME_RANGE: Final = "name >= {prefix} AND name < {after_prefix}"
+LIST_PAGE: Final = f"""
+SELECT payload, {_STATUS_COLUMNS} {FROM_JOB_AND_LEASE} WHERE number IN (
+    SELECT number {FROM_JOB_AND_LEASE} WHERE {{order}} < {{before}} AND {{conditions}}
+    ORDER BY {{order}} DESC LIMIT {{limit}}
+) ORDER BY number DESC
 """
 
 # ---- `leases check`, `leases reconcile` and `leases salvage`

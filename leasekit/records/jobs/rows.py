@@ -10,6 +10,7 @@ from leasekit.records.events.model import ENDING_KINDS, NewEvent
 from leasekit.records.events.recorder import Recorder
 from leasekit.records.jobs import sql
 from leasekit.records.jobs.outcomes import NO_RESULT, JobResult, Reason, ReasonKind
+from leasekit.records.jobs.progress import Progress, to_parameters
 from leasekit.records.jobs.transitions import NO_TASK, AttemptState, JobRecord, TaskColumns
 from leasekit.records.leases import statements
 from leases import LeaseRow, SinkRow
@@ -57,8 +58,8 @@ def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
 def parse_job(row: Row) -> tuple[JobRecord, Row]:
     """Parse the columns of a job, its lease, its sink row and its intent. Also return the rest."""
     name, state, due, attempts, epoch, attempt_state, owner, place = row[:8]
-    reason, reason_kind, lock_waits, ready_at, task = row[8:13]
-    lease, sink = parse_lease_and_sink(name, row[17:])
+    reason, reason_kind, lock_waits, error_type, ready_at, task = row[8:14]
+    lease, sink = parse_lease_and_sink(name, row[18:])
     job = JobRecord(
         name,
         state,
@@ -68,14 +69,14 @@ def parse_job(row: Row) -> tuple[JobRecord, Row]:
         _ATTEMPT_STATES[attempt_state],
         owner,
         place,
-        Reason(reason, _REASON_KINDS[reason_kind], lock_waits),
+        Reason(reason, _REASON_KINDS[reason_kind], lock_waits, error_type),
         lease,
         sink,
         ready_at,
-        row[25],
-        TaskColumns._make(row[12:17]) if task else NO_TASK,
+        row[26],
+        TaskColumns._make(row[13:18]) if task else NO_TASK,
     )
-    return job, row[26:]
+    return job, row[27:]
 
 
 def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:
@@ -118,16 +119,20 @@ class Changes:
         """
         if new == old:
             return
-        text, kind, lock_waits = new.reason
-        reason = text and self._transaction.make_storable(text), str(kind), lock_waits
-        attempt = new.attempts, new.epoch, str(new.attempt), new.worker, new.staging_dir, *reason
+        text, kind, lock_waits, error_type = new.reason
+        text = text and self._transaction.make_storable(text)
+        started_at = self.now if new.epoch != old.epoch else 0  # which keeps the stored time
+        others = text, str(kind), lock_waits, error_type, started_at
+        attempt = new.attempts, new.epoch, str(new.attempt), new.worker, new.staging_dir, *others
         expected = old.name, old.state, old.epoch, old.attempts
         indexed = new.state, new.due, new.ready_at
         if indexed == (old.state, old.due, old.ready_at):
             self._attempts.append(attempt + expected)
         else:
             lane = consequences.find_lane(old, new) if new.task.name else None
-            self._jobs.append((*indexed, *result, lane, *attempt, *expected))
+            # A hold does not record when it has completed a job.
+            finished_at = self.now if new.state != "open" and old.lease.result is None else 0
+            self._jobs.append((*indexed, *result, finished_at, lane, *attempt, *expected))
         # Replacing the lease compares it, and a completion also compares the intents.
         if new.lease == old.lease or new.state in ("given up", "unknown"):
             self._unchanged.append(
@@ -149,6 +154,11 @@ class Changes:
     def add_earlier_owner(self, name: str, entry: str) -> None:
         """Append to a job's `earlier_owners`."""
         self._statements.append((sql.ADD_EARLIER_OWNER, {"name": name, "owner": entry}))
+
+    def set_progress(self, claimed: JobRecord, progress: Progress) -> None:
+        """Store the last progress of an attempt, together with its end."""
+        parameters = to_parameters(claimed.name, claimed.epoch, progress)
+        self._statements.append((sql.SET_LAST_PROGRESS, parameters))
 
     def release_lock(self, claimed: JobRecord) -> None:
         """Free the lock of an attempt whose handler has returned, whatever became of its job."""

@@ -52,6 +52,7 @@ HAS_EARLIER_INTENT: Final = f"SELECT 1 {INTENTS_OF} {{name}} AND intent.epoch < 
 GET_OPEN_INTENT: Final = f"{_OPEN_INTENT_OF} {{name}}"
 _LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt, intent.result_error"
 LIST_OPEN_INTENTS: Final = f"{_LIST_INTENTS} {FROM_OPEN_INTENTS} ORDER BY intent.name, step"
+LIST_OPEN_INTENTS_IN: Final = f"{_LIST_INTENTS} {FROM_OPEN_INTENTS} AND intent.name IN"  # a list
 LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {INTENTS_OF} {{name}} ORDER BY step"
 
 # ---- Reading one job
@@ -59,7 +60,7 @@ LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {INTENTS_OF} {{name}} ORDER
 # In the order in which `rows.parse_job` reads them.
 JOB_COLUMNS: Final = """
 name, state, due, attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
-ready_at, task, lock_name, origin, queue, unique_key
+error_type, ready_at, task, lock_name, origin, queue, unique_key
 """
 LEASE_AND_SINK_COLUMNS: Final = """
 lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
@@ -81,9 +82,15 @@ FROM_JOB_AND_LEASE: Final = "FROM leases_queue AS job LEFT JOIN lease ON lease.r
 GET_RESULT: Final = f"SELECT {RESULT_COLUMNS} {FROM_JOB_AND_LEASE} WHERE name = {{name}}"
 GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {IS_SUPPORTED}"
 SET_REASON: Final = """
-UPDATE leases_queue SET reason = {reason}, reason_kind = {reason_kind}, lock_waits = {lock_waits}
+UPDATE leases_queue SET reason = {reason}, reason_kind = {reason_kind}, lock_waits = {lock_waits},
+error_type = {error_type}
 WHERE name = {name} AND epoch = {epoch} AND attempt_state <> 'ended' AND state || '' = 'open'
 """
+_SET_PROGRESS: Final = """
+UPDATE leases_queue SET progress = {progress} WHERE name = {name} AND epoch = {epoch}
+"""
+SET_PROGRESS: Final = f"{_SET_PROGRESS} AND attempt_state <> 'ended'"
+SET_LAST_PROGRESS: Final = f"{{frequent}} {_SET_PROGRESS}"  # with the end of the attempt
 # The workers that may still hold a name for an attempt at the job; see `RefusedHold`.
 OWNER_SEPARATOR: Final = "\t"
 ADD_EARLIER_OWNER: Final = f"""
@@ -105,16 +112,18 @@ GET_EARLIER_OWNERS: Final = (
 
 _SET_ONE_ATTEMPT: Final = f"""
 attempts = ?, epoch = ?, attempt_state = ?, owner = ?, place = ?,
-reason = ?, reason_kind = ?, lock_waits = ?
+reason = ?, reason_kind = ?, lock_waits = ?, error_type = ?,
+started_at = coalesce(nullif(?, 0), started_at)
 WHERE name = ? AND state || '' = ? AND epoch = ? AND attempts = ? AND {IS_SUPPORTED}
 """
 _SET_ATTEMPTS: Final = """
 attempts = new.attempts, epoch = new.epoch, attempt_state = new.attempt_state, owner = new.owner,
-place = new.place, reason = new.reason, reason_kind = new.reason_kind, lock_waits = new.lock_waits
+place = new.place, reason = new.reason, reason_kind = new.reason_kind, lock_waits = new.lock_waits,
+error_type = new.error_type, started_at = coalesce(nullif(new.started_at, 0), job.started_at)
 """
 _ATTEMPT_COLUMNS: Final = """
-attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits,
-name, old_state, old_epoch, old_attempts
+attempts, epoch, attempt_state, owner, place, reason, reason_kind, lock_waits, error_type,
+started_at, name, old_state, old_epoch, old_attempts
 """
 _WHERE_JOBS_MATCH: Final = f"""
 WHERE (job.name, job.state || '', job.epoch, job.attempts)
@@ -132,13 +141,14 @@ FROM ({{rows}}) AS new ({_ATTEMPT_COLUMNS}) {_WHERE_JOBS_MATCH}
 UPDATE_JOB: Final = RowUpdate(
     one=f"""
 UPDATE leases_queue SET state = ?, due = ?, ready_at = ?, result = ?, result_error = ?,
-lane = coalesce(?, lane), {_SET_ONE_ATTEMPT}
+finished_at = ?, lane = coalesce(?, lane), {_SET_ONE_ATTEMPT}
 """,
     many=f"""
 UPDATE leases_queue AS job SET state = new.state, due = new.due, ready_at = new.ready_at,
-result = new.result, result_error = new.result_error, lane = coalesce(new.lane, job.lane),
-{_SET_ATTEMPTS}
-FROM ({{rows}}) AS new (state, due, ready_at, result, result_error, lane, {_ATTEMPT_COLUMNS})
+result = new.result, result_error = new.result_error, finished_at = new.finished_at,
+lane = coalesce(new.lane, job.lane), {_SET_ATTEMPTS}
+FROM ({{rows}})
+AS new (state, due, ready_at, result, result_error, finished_at, lane, {_ATTEMPT_COLUMNS})
 {_WHERE_JOBS_MATCH}
 """,
 )

@@ -6,6 +6,9 @@ before that. A worker that serves the task without a version moves that start, o
 version, so that no later worker makes up for those times. One that is running with the version
 restores it, because it knows since when it has had that.
 
+The row also describes the version of the latest worker to look at it, for reports. No run depends
+on that. A schedule is *retired*, and has no next time, once a worker serves the task without one.
+
 A row with the empty queue is from before format 6. Each queue of its task starts from that row.
 """
 
@@ -16,8 +19,11 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 
-from leasekit.backends.base import Session, Transaction
+from leasekit.backends.base import Session, Transaction, worker_id
 from leasekit.records import generated_names
+from leasekit.records.events.logger import log_event
+from leasekit.records.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
+from leasekit.records.events.recorder import recorder_for
 from leasekit.records.jobs.new_jobs import NewJob, insert_job
 from leasekit.records.jobs.rows import transact
 from leasekit.records.leases.grants import GET_LEASE
@@ -29,12 +35,15 @@ MAX_STEP_BACK_MS: Final = 3 * 3_600_000  # as in cron, a longer one has correcte
 # After the first queue has started from a migrated row. A task that moves to a new queue later
 # must not make up for the times at which it has run in the old one.
 MIGRATION_MS: Final = 7 * 86_400_000
+SKIPPED_DETAIL: Final = "its schedule skips each time that comes before this run has ended"
 
 
 class Timetable(Protocol):
     """The times of a schedule, as Unix times in milliseconds."""
 
     version: str  # differs if the times do
+    expression: str  # for people
+    timezone: str | None
 
     def find_times(self, now: int) -> tuple[int, int]:
         """Return the latest time that is not after `now`, and the one that follows it."""
@@ -74,6 +83,11 @@ class _ScheduleRow(NamedTuple):
     job: str | None = None  # the latest run, unless its worker has died
     versions: str = "{}"
     created_at: int = 0
+    expression: str = ""
+    timezone: str | None = None
+    next_time: int = 0  # 0 if the schedule is retired
+    skipped_by: str | None = None  # the run that was unfinished at `skipped_time`
+    skipped_since: int = 0  # the first time that was skipped for that run
 
     def revise(self, schedule: Schedule, now: int) -> tuple[_ScheduleRow, int | None]:
         """Return the row with the versions as this worker sees them, and any time that is due."""
@@ -81,15 +95,24 @@ class _ScheduleRow(NamedTuple):
         if max(row.last_time, row.skipped_time, *versions.values()) > now + MAX_STEP_BACK_MS:
             named_until = max(row.named_until, row.last_time)
             row = row._replace(last_time=0, skipped_time=0, named_until=named_until, job=None)
-            versions = {}
-        if schedule.timetable is None:
-            return row._with_versions(schedule.others.apply(versions, now)), None
-        own = schedule.timetable.version
+            row, versions = row._replace(skipped_by=None, skipped_since=0), {}
+        if (timetable := schedule.timetable) is None:
+            retired = row._replace(next_time=0)
+            return retired._with_versions(schedule.others.apply(versions, now)), None
+        own = timetable.version
         start = min(versions.pop(own, now), schedule.looked_at or now)
-        latest, _ = schedule.timetable.find_times(now)
+        latest, following = timetable.find_times(now)
+        row = row._replace(
+            expression=timetable.expression, timezone=timetable.timezone, next_time=following
+        )
         is_due = latest > max(row.last_time, row.skipped_time, start)
         versions = {**schedule.others.apply(versions, now), own: start}
         return row._with_versions(versions), latest if is_due else None
+
+    def skip(self, time: int) -> _ScheduleRow:
+        """Return the row after its latest run has kept a time from getting one."""
+        since = self.skipped_since if self.skipped_by == self.job else time
+        return self._replace(skipped_time=time, skipped_by=self.job, skipped_since=since)
 
     def _with_versions(self, versions: dict[str, int]) -> _ScheduleRow:
         if versions == json.loads(self.versions):  # in any order
@@ -132,23 +155,58 @@ def add_due_runs(session: Session, schedules: Iterable[Schedule]) -> int:
 def _add(session: Session, schedule: Schedule) -> bool:
     """Update the schedule's row, and add the run that is due. Return whether there is one."""
 
-    def apply(transaction: Transaction) -> bool:
+    def apply(transaction: Transaction) -> tuple[bool, list[NewEvent]]:
         rows = {row.queue: row for row in map(_ScheduleRow._make, transaction.results[0])}
         old, run = _find_row(rows, schedule, transaction.now), None
         new, time = old.revise(schedule, transaction.now)
         if time and _was_unfinished(transaction, new, time):
-            new = new._replace(skipped_time=time)
+            new = new.skip(time)
         elif time:
             run = _new_run(transaction, schedule, new.name_run(time))
             new = new._replace(last_time=time, job=run.name)
         if new != old:
-            expected = old.last_time, old.skipped_time, old.job or "", old.versions
-            transaction.update_rows(sql.SWAP_SCHEDULE, [(*new, *expected)])
+            _swap(transaction, old, new)
         if run:
             insert_job(transaction, run)
-        return run is not None
+        events = []
+        if new.skipped_by and new.skipped_by != old.skipped_by:  # so once for each run
+            name = new.skipped_by
+            events.append(NewEvent(name, NO_EPOCH, worker_id(), "time_skipped", SKIPPED_DETAIL))
+        recorder.add(transaction, events)
+        return run is not None, events
 
-    return transact(session, [(sql.LIST_SCHEDULES_OF_TASK, {"task": schedule.task})], apply)
+    recorder = recorder_for(session)
+    query = sql.LIST_SCHEDULES_OF_TASK, {"task": schedule.task}
+    has_run, events = transact(session, [query], apply)
+    for event in events:
+        log_event(event)
+    return has_run
+
+
+def retire(queue: str, task: str, session: Session) -> bool:
+    """Retire a schedule that no worker has any longer. Return False if there is none.
+
+    The row stays, so that no time can get a second run.
+    """
+
+    def apply(transaction: Transaction) -> bool:
+        for row in map(_ScheduleRow._make, transaction.results[0]):
+            if row.queue == queue and row.next_time:
+                _swap(transaction, row, row._replace(next_time=0, versions="{}"))
+                recorder.add(transaction, [event])
+                return True
+        return False
+
+    recorder, detail = recorder_for(session), f"the schedule of task {task!r} in queue {queue!r}"
+    event = NewEvent(WHOLE_DATABASE, NO_EPOCH, worker_id(), "forgotten", detail)
+    if was_listed := transact(session, [(sql.LIST_SCHEDULES_OF_TASK, {"task": task})], apply):
+        log_event(event)
+    return was_listed
+
+
+def _swap(transaction: Transaction, old: _ScheduleRow, new: _ScheduleRow) -> None:
+    expected = old.last_time, old.skipped_time, old.job or "", old.versions
+    transaction.update_rows(sql.SWAP_SCHEDULE, [(*new, *expected)])
 
 
 def _was_unfinished(transaction: Transaction, row: _ScheduleRow, time: int) -> bool:

@@ -202,7 +202,9 @@ COUNT_ABSORBED: Final = f"SELECT count(*) FROM leases_queue {_ABSORBED}"
 SHARE_OUTCOME: Final = f"""
 UPDATE leases_queue INDEXED BY leases_queue_order
 SET state = {{state}}, due = {{due}}, lane = {{new_lane}}, result = {{result}},
-result_error = {{result_error}}, reason = (SELECT reason FROM leases_queue WHERE name = {{name}})
+result_error = {{result_error}}, finished_at = {{due}}, (reason, error_type, started_at) = (
+    SELECT reason, error_type, started_at FROM leases_queue WHERE name = {{name}}
+)
 {_ABSORBED}
 """
 COMPLETE_ABSORBED: Final = f"""
@@ -227,20 +229,32 @@ _HAS_UNFINISHED_PARENT: Final = f"""job.parent IS NOT NULL AND EXISTS (
 # ---- Schedules; see `leasekit.records.tasks.schedules`
 
 _SCHEDULE_COLUMNS: Final = """
-queue, task, last_time, skipped_time, named_until, job, versions, created_at
+queue, task, last_time, skipped_time, named_until, job, versions, created_at, expression, timezone,
+next_time, skipped_by, skipped_since
 """
 LIST_SCHEDULES: Final = f"SELECT {_SCHEDULE_COLUMNS} FROM leases_schedule"
 LIST_SCHEDULES_OF_TASK: Final = f"{LIST_SCHEDULES} WHERE task = {{task}}"
 GET_RUN: Final = "SELECT state, due FROM leases_queue WHERE name = {name} AND queue || '' = {queue}"
 SWAP_SCHEDULE: Final = RowUpdate(f"""
-INSERT INTO leases_schedule AS old ({_SCHEDULE_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)
+INSERT INTO leases_schedule AS old ({_SCHEDULE_COLUMNS})
+VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (queue, task) DO UPDATE
 SET last_time = excluded.last_time, skipped_time = excluded.skipped_time,
-named_until = excluded.named_until, job = excluded.job, versions = excluded.versions
+named_until = excluded.named_until, job = excluded.job, versions = excluded.versions,
+expression = excluded.expression, timezone = excluded.timezone, next_time = excluded.next_time,
+skipped_by = excluded.skipped_by, skipped_since = excluded.skipped_since
 WHERE (old.last_time, old.skipped_time, coalesce(old.job, ''), old.versions) = (?, ?, ?, ?)
 """)
 DISREGARD_RUN: Final = """
-UPDATE leases_schedule SET job = NULL, skipped_time = 0 WHERE task = {task} AND job = {name}
+UPDATE leases_schedule SET job = NULL, skipped_time = 0, skipped_by = NULL, skipped_since = 0
+WHERE task = {task} AND job = {name}
+"""
+# A schedule is late from its next time, or from the first time that an unfinished run has skipped.
+STATUS_OF_SCHEDULES: Final = """
+SELECT task, queue, expression, timezone, next_time, job, skipped_time, skipped_by, coalesce((
+    SELECT skipped_since FROM leases_queue WHERE name = job AND job = skipped_by
+    AND state || '' = 'open'
+), 0) FROM leases_schedule WHERE next_time > 0 ORDER BY task, queue
 """
 # SQLite gives the number of a removed job to the next one, and jobs can share a time.
 GET_LAST_NUMBER: Final = "SELECT coalesce(max(number), 0) FROM leases_queue"

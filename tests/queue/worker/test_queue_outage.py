@@ -18,7 +18,7 @@ from leasekit.backends.urls import locate
 from leasekit.holds.files.publish import StagedFile
 from leasekit.holds.lease_client import LeaseClient
 from leasekit.holds.renewal import RenewalScheduler
-from leasekit.queue.status import find_requeued
+from leasekit.queue.health import find_requeued
 from leasekit.queue.worker.loop import Worker
 from leasekit.queue.worker.settings import check_settings
 from leasekit.records.jobs import transitions

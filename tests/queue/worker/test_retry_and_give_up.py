@@ -20,7 +20,7 @@ from leasekit import (
     wake,
 )
 from leasekit.backends.urls import locate
-from leasekit.queue.status import find_requeued
+from leasekit.queue.health import find_requeued
 from tests.holds.effects.support import EffectTestCase
 from tests.support.holds import write_output
 from tests.support.slow import slow
