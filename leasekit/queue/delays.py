@@ -72,7 +72,7 @@ class Delays:
 
     def _explain_absence(self, queue: str, task: str | None) -> Explanation | None:
         """Return None if a live worker could take the job, or if the workers are not known."""
-        if self._workers is None or self._list_capable(queue, task):
+        if self._workers is None or self.list_capable(queue, task):
             return None
         of_queue = [worker for worker in self._workers if queue in worker.queues]
         absent = [worker for worker in of_queue if _knows(worker, task)]
@@ -85,23 +85,25 @@ class Delays:
         return Explanation("unknown task", f"no live worker of queue {queue!r} {lack}{note}")
 
     def _explain_load(self, queue: str, task: str | None) -> Explanation:
-        if not (workers := self._list_capable(queue, task)):
+        if not (workers := self.list_capable(queue, task)):
             return Explanation(None, "the cause is unknown, because this role cannot read workers")
         served = {(worker.id, each) for worker in workers for each in worker.queues}
         running = [job for job in self._running if (job.owner, job.queue) in served]
+        latest = max(workers, key=lambda worker: worker.seen_at)
+        seen = f"{latest.id} was last seen {self._age(latest.seen_at)} ago"
+        if not running:  # which also happens just before a worker counts as lost
+            text = f"no worker of queue {queue!r} takes jobs; {seen}, and may be dead or paused"
+            return Explanation("no worker", text)
         slot_count = sum(worker.slots for worker in workers)
         old = [job for job in running if self._now - (job.started_at or self._now) > self._max_age]
         if len(old) >= slot_count:
             text = f"every slot has a run that has not ended, such as {self._describe_job(old[0])}"
             return Explanation("unfinished run", text)
-        seen_at = max(worker.seen_at for worker in workers)
-        return Explanation(
-            "backlog",
-            f"queue {queue!r} has a backlog, with {len(running)} of {slot_count} slots busy "
-            f"(a worker was last seen {self._age(seen_at)} ago)",
-        )
+        load = f"{len(running)} of {slot_count} slots busy"
+        return Explanation("backlog", f"queue {queue!r} has a backlog, with {load} ({seen})")
 
-    def _list_capable(self, queue: str, task: str | None) -> list[WorkerStatus]:
+    def list_capable(self, queue: str, task: str | None) -> list[WorkerStatus]:
+        """Return the live workers that could run a job."""
         live = (worker for worker in self._workers or () if worker.state == "live")
         return [worker for worker in live if queue in worker.queues and _knows(worker, task)]
 

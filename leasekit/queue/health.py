@@ -198,7 +198,7 @@ class HealthCheck:
         cause, text = delays.explain_schedule(schedule)
         lateness = format_seconds(schedule.late_seconds)
         message = f"the schedule of task {schedule.task!r} is {lateness} overdue; {text}"
-        if cause in ("no worker", "unknown task", None):
+        if not delays.list_capable(schedule.queue, schedule.task):
             options = f"--schedule={schedule.task}", f"--queue={schedule.queue}"
             command = format_command("forget", (), *options, db=self._db)
             message += f"; if the task was removed, renamed or moved, run `{command}`"

@@ -7,7 +7,7 @@ from typing import get_args
 
 import leasekit
 from leasekit.agents.graphs import turn_table
-from leasekit.cli.commands.status import STEP_FLAGS
+from leasekit.cli.display.status_json import STEP_FLAGS
 from leasekit.cli.exits import ExitStatus
 from leasekit.records.events.logger import WARNING_KINDS
 from leasekit.records.events.model import EventKind

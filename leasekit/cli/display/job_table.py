@@ -1,6 +1,9 @@
 """The table of jobs in `leases status`. It never shortens a name, so that users can copy it."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+from itertools import chain
+from operator import itemgetter
 from typing import Final
 
 from leasekit.cli.display.activity import format_progress
@@ -13,6 +16,7 @@ from leasekit.cli.display.columns import (
     width_of,
 )
 from leasekit.queue.job_status import LEASED_STATES, StatusRow
+from leasekit.queue.status import Report
 from leasekit.records.jobs.progress import parse_progress
 from leasekit.records.schema import DEFAULT_QUEUE
 from leasekit.util.text import escape_unprintable
@@ -23,13 +27,22 @@ HEADINGS: Final[Cells] = "name", "queue", "state       attempts  time left", "wo
 MAX_QUEUE_WIDTH: Final = 20  # on a terminal; a longer name shifts the rest of its row
 
 
-def format_table(list_rows: Callable[[], Iterator[StatusRow]], now: int) -> Iterator[str]:
-    """Yield the headings, and then one line for each job."""
-    name_width, queue_width = _measure(list_rows())
-    name_width = min(name_width, MIN_COLUMNS)
+def format_table(list_rows: Callable[[], Iterator[StatusRow]], report: Report) -> Iterator[str]:
+    """Yield the headings, and then one line for each of the rows and each other waiting job."""
+    names = chain(map(itemgetter(0), list_rows()), map(itemgetter(0), report.other_waiting))
+    name_width = min(_measure_names(names), MIN_COLUMNS)
+    queue_width = _measure_queues({queue for queue, _, _ in report.totals})
     yield _join(HEADINGS, name_width, queue_width)
     for row in list_rows():
-        yield _join(_to_cells(row, now), name_width, queue_width)
+        yield _join(_to_cells(row, report.now), name_width, queue_width)
+
+    @lru_cache  # most rows differ only in their names
+    def format_end(queue: str, attempts: int, due: int) -> str:
+        seconds = (due - report.now) / 1000 if due > report.now else None
+        return _join(("", queue, _format_fixed("waiting", attempts, seconds), ""), 0, queue_width)
+
+    for name, queue, attempts, due in report.other_waiting:
+        yield pad(escape_unprintable(name), name_width) + format_end(queue, attempts, due)
 
 
 def fit_table(rows: list[StatusRow], now: int) -> Iterator[list[str]]:
@@ -38,13 +51,11 @@ def fit_table(rows: list[StatusRow], now: int) -> Iterator[list[str]]:
     A long name gets a line of its own. So do all workers and errors, unless they all fit.
     """
     columns = screen_size()[0]
-    # The counts show the queue of a task.
-    name_width, queue_width = _measure(
-        row._replace(queue=None) if row.task else row for row in rows
-    )
-    queue_width = min(queue_width, MAX_QUEUE_WIDTH)
+    queue_width = 0  # the counts show the queue of a task
+    if any(row.queue not in (None, DEFAULT_QUEUE) for row in rows if not row.task):
+        queue_width = min(_measure_queues({row.queue for row in rows}), MAX_QUEUE_WIDTH)
     others_width = len(_join(("", "", HEADINGS[2], ""), 0, queue_width))
-    name_width = min(name_width, columns - others_width)
+    name_width = min(_measure_names(row.name for row in rows), columns - others_width)
     all_cells = [HEADINGS, *(_to_cells(row, now) for row in rows)]
     room = columns - name_width - others_width - len("  ")
     has_room = all(width_of(detail) <= room for *_, detail in all_cells)
@@ -58,16 +69,15 @@ def fit_table(rows: list[StatusRow], now: int) -> Iterator[list[str]]:
         yield lines
 
 
-def _measure(rows: Iterator[StatusRow]) -> tuple[int, int]:
-    """Return the widths of the names and of the queues. That is 0 if all are in the default one."""
-    name_width, queues = len(HEADINGS[0]), set[str | None]()
-    for row in rows:
-        name_width = max(name_width, width_of(escape_unprintable(row.name)))
-        queues.add(row.queue)
+def _measure_names(names: Iterable[str]) -> int:
+    return max(map(width_of, map(escape_unprintable, chain([HEADINGS[0]], names))))
+
+
+def _measure_queues(queues: set[str | None]) -> int:
+    """Return the width of that column, or 0 if all jobs are in the default queue."""
     if queues <= {None, DEFAULT_QUEUE}:
-        return name_width, 0
-    names = (escape_unprintable(queue or "") for queue in (*queues, HEADINGS[1]))
-    return name_width, max(map(width_of, names))
+        return 0
+    return max(len(HEADINGS[1]), _measure_names(filter(None, queues)))
 
 
 def _join(cells: Cells, name_width: int, queue_width: int) -> str:
@@ -78,9 +88,13 @@ def _join(cells: Cells, name_width: int, queue_width: int) -> str:
 
 def _to_cells(row: StatusRow, now: int) -> Cells:
     attempts = "" if row.queue is None and row.state in ("held", "unknown") else row.attempts
-    fixed = f"{row.state:10}  {attempts:>8}  {format_duration(row.seconds_left(now)):>9}"
+    fixed = _format_fixed(row.state, attempts, row.seconds_left(now))
     detail = _describe_work(row, now) if row.state in LEASED_STATES else row.reason
     return escape_unprintable(row.name), row.queue or "", fixed, escape_unprintable(detail or "")
+
+
+def _format_fixed(state: str, attempts: int | str, seconds_left: float | None) -> str:
+    return f"{state:10}  {attempts:>8}  {format_duration(seconds_left):>9}"
 
 
 def _describe_work(row: StatusRow, now: int) -> str:

@@ -1,7 +1,8 @@
-"""`leases status` without a name: the counts, the workers, the schedules, problems and jobs."""
+"""`leases status` without a name: the counts, the workers, the schedules, jobs and problems."""
 
 import math
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import chain, islice
 from typing import Final
 
@@ -67,14 +68,14 @@ def format_overview(
     if abbreviate:  # the heading and the prompt take three more
         free_lines = max(MIN_FREE_LINES, screen_size()[1] - _count_lines(lines + attention) - 3)
     causes = list(_format_causes(report, db, free_lines))
-    if attention or causes:
-        lines += "", "needs attention", *attention, *(causes if attention else causes[1:])
     yield from lines
     if abbreviate:
         yield from _fit_jobs(report, free_lines - _count_lines(causes))
     elif report.count_listed():
         yield ""
-        yield from format_table(lambda: _list_rows(report, STATE_ORDER), report.now)
+        yield from format_table(partial(_list_rows, report, STATE_ORDER), report)
+    if attention or causes:  # last, so that a long table cannot push it off the screen
+        yield from ("", "needs attention", *attention, *(causes if attention else causes[1:]))
 
 
 def _format_counts(report: Report, *, abbreviate: bool) -> Iterator[str]:

@@ -33,7 +33,7 @@ def name_type(error: BaseException) -> str:
     """Return the name of an exception's type, after that of its module unless it is built in."""
     kind = type(error)
     name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
-    return name.encode("unicode_escape").decode()  # which any database can store
+    return name.encode("ascii", "backslashreplace").decode()  # which any database can store
 
 
 def list_members(error: BaseException) -> tuple[BaseException, ...]:

@@ -38,7 +38,7 @@ def check_progress(done: float, total: float | None, note: str) -> Progress:
 
 def _check_amount(argument: str, amount: float) -> float:
     """Return a plain number, also for one of NumPy."""
-    if type(amount) is not int:
+    if type(amount) not in (int, float):
         if not isinstance(amount, numbers.Real):
             raise TypeError(f"{argument} must be an int or a float, not {type(amount).__name__}")
         amount = int(amount) if isinstance(amount, numbers.Integral) else float(amount)

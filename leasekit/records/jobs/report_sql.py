@@ -87,7 +87,12 @@ STATUS_OF_NOTABLE_JOBS: Final = f"""{_JOB_STATUS} AND number IN (
     WHERE state <> 'done' AND name IN (SELECT intent.name {FROM_OPEN_INTENTS})
 ) {_IN_ORDER}
 """
-# The same columns for other leases. The caller appends IS_NOT_JOB if the database has a queue.
+# The jobs that the previous query omits if its count is 0, with the few columns of a table.
+LIST_OTHER_WAITING: Final = f"""
+SELECT name, queue, attempts, due {_FROM_JOBS} AND state = 'open' AND {_ONLY_WAITS}
+AND name NOT IN (SELECT intent.name {FROM_OPEN_INTENTS}) {_IN_ORDER}
+"""
+# The fields of a `StatusRow` for other leases. The caller appends IS_NOT_JOB if there is a queue.
 _HOLD_STATUS: Final = """
 SELECT resource,
     CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {now} THEN 'held' ELSE 'unknown' END,
