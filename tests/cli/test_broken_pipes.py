@@ -27,7 +27,7 @@ class BrokenPipeTest(CommandTest):
     def test_worker_stops_after_three_jobs_and_lets_the_running_one_end(self):
         script = f"""
         [ "$LEASE_NAME" = a ] || {{ echo; exit; }}
-        until {shlex.join(LEASES)} status | grep -q '^ *[3-5] given up$'; do sleep 0.02; done
+        until {shlex.join(LEASES)} status | grep -q ' [3-5] given up'; do sleep 0.02; done
         """
         exit_status, states, stderr = self.work("abcdef", script, "-j", "2", "--forever")
         self.assertEqual((exit_status, states), (141, "dgggww"))

@@ -46,6 +46,7 @@ class DetailsTest(CommandTest):
         (job,) = json.loads(self.run_in_process("status", "--json", "order")[1])["jobs"]
         printed, details = job.pop("details"), self.details("order")
         listed = json.loads(self.run_in_process("status", "--json", "--done")[1])["jobs"]
+        self.assertEqual((job.pop("arguments"), job.pop("lock_holder")), ({"to": "ada"}, None))
         self.assertEqual([job], listed)
         self.assertEqual((printed["payload"], printed["result"]), ({"to": "ada"}, {"total": 99}))
         self.assertEqual((details.payload, details.result), ({"to": "ada"}, {"total": 99}))
@@ -73,7 +74,7 @@ class DetailsTest(CommandTest):
         add("order", payload=value)
         work(lambda held: max(held.effect(str(step), lambda key: value) for step in range(12)))
         self.assertEqual(self.run_in_process("status", "order")[1].count(value), 14)
-        self.assertEqual(self.on_terminal("status", "--json", "order")[1].count(value), 14)
+        self.assertEqual(self.on_terminal("status", "--json", "order")[1].count(value), 15)
         self.assertLess(len(self.on_terminal("status", "order")[1]), 6000)
 
     @slow

@@ -61,6 +61,7 @@ class CheckTest(HealthTestCase):
     def test_given_up_job_fails_the_check_until_it_is_handled(self):
         self.assertEqual(self.check(), 125)
         add("bad", "good")
+        add("elsewhere", queue="other")
         self.work(lambda held: held.name == "good" or fail(held), attempts=1)
         exit_status, stdout, stderr = self.leases("--check", "--json")
         self.assertEqual((exit_status, json.loads(stdout)["counts"]["given up"]), (1, 1))
@@ -106,7 +107,7 @@ class CheckTest(HealthTestCase):
         self.assertEqual(exit_status, 1)
         self.assertRegex(stderr, "1 requeued .*'job'")
         self.assertEqual((self.check("job"), self.check("next")), (1, 0))
-        self.assertEqual(self.check("--queue", "other"), 0)
+        self.assertEqual(self.check("--queue", "idle"), 0)
         self.work(succeed)
         self.assertEqual(self.check(), 0)
 
@@ -235,9 +236,12 @@ class PrometheusTest(HealthTestCase):
                 ("leases_jobs", "gauge"),
                 ("leases_oldest_due_job_age_seconds", "gauge"),
                 ("leases_holds", "gauge"),
+                ("leases_task_jobs", "gauge"),
+                ("leases_schedule_lateness_seconds", "gauge"),
+                ("leases_workers", "gauge"),
             ],
         )
-        jobs, ages, _ = (family.samples for family in families)
+        jobs, ages, *_ = (family.samples for family in families)
         self.assertEqual(
             {job.labels["queue"]: job.value for job in jobs if job.value},
             {'a"b': 1, "a\\b": 1, "a\\nb": 2, "é\\x1b[2J": 1, "{x},y=1": 1},

@@ -13,10 +13,11 @@ from unittest import mock
 
 from leasekit import GiveUp, Held, Retry, add, cancel, hold, status, work
 from leasekit.backends.sqlite import backend as sqlite
-from leasekit.cli.display.causes import format_filters
 from leasekit.cli.display.columns import width_of
 from leasekit.cli.display.overview import MAX_ROWS, format_overview
-from leasekit.queue.status import STATES, read_report
+from leasekit.queue.health import HealthCheck
+from leasekit.queue.job_status import STATES
+from leasekit.queue.status import read_report
 from tests.support.commands import CommandTest
 from tests.support.holds import write_output
 from tests.support.queues import QueueTestCase
@@ -82,6 +83,11 @@ class StateTest(QueueTestCase):
             if held.name == "flaky":
                 raise ZeroDivisionError
 
+        def show(report, *, abbreviate):
+            health = HealthCheck(report, self.fail)
+            lines = format_overview(report, health, [], None, abbreviate=abbreviate)
+            return [re.sub(r"\d+ s", "", line) for line in lines]
+
         add("done", "bad", "postponed", "flaky")
         with (
             mock.patch("leasekit.queue.worker.loop.time.sleep", side_effect=InterruptedError),
@@ -106,17 +112,12 @@ class StateTest(QueueTestCase):
                     brief = read_report((), queue, None, done=False, min_waiting=MAX_ROWS)
                     self.assertEqual(brief.counts(), full.counts())
                     self.assertEqual(bool(brief.totals), bool(full.totals))
-                    self.assertEqual(
-                        [
-                            *format_overview(
-                                brief, format_filters(queue, None), None, abbreviate=True
-                            )
-                        ],
-                        [
-                            *format_overview(
-                                full, format_filters(queue, None), None, abbreviate=True
-                            )
-                        ],
+                    self.assertEqual(show(brief, abbreviate=True), show(full, abbreviate=True))
+                    piped = read_report(
+                        (), queue, None, done=False, min_waiting=0, list_other_waiting=True
+                    )
+                    self.assertCountEqual(
+                        show(piped, abbreviate=False), show(full, abbreviate=False)
                     )
             report = read_report((), None, None, done=False, min_waiting=2)
         waiting = [job.name for job in report.jobs("waiting")]
@@ -285,7 +286,7 @@ class TableTest(CommandTest):
         add(*names, db=self.db)
         cancel(names[3], db=self.db)
         with mock.patch("leasekit.backends.spool.PAGE_ROWS", 2):
-            with mock.patch("leasekit.cli.commands.status.PAGE_ROWS", 2):
+            with mock.patch("leasekit.cli.display.status_json.PAGE_ROWS", 2):
                 listed = json.loads(self.run_in_process("status", "--json")[1])["jobs"]
             table = self.run_in_process("status")[1]
             with mock.patch("tempfile.TemporaryFile", side_effect=FileNotFoundError):
@@ -298,7 +299,9 @@ class TableTest(CommandTest):
         self.assertEqual(
             self.add_and_show("a", "b", "c"),
             [
-                "        3 waiting",
+                "queue default  3 waiting",
+                "",
+                "no workers are listed",
                 "",
                 "name  state       attempts  time left  worker or error",
                 *(f"{name}     waiting            0" for name in "abc"),
@@ -308,21 +311,19 @@ class TableTest(CommandTest):
     @slow
     def test_long_queue_is_truncated_except_in_json(self) -> None:
         lines = self.add_and_show(*(f"report/{number}" for number in range(1200)))
-        self.assertEqual(lines[0], "    1,200 waiting")
+        self.assertEqual(lines[0], "queue default  1,200 waiting")
         self.assertEqual(lines[-1], "and 1,185 more; use --json to list all")
         report = json.loads(self.run_in_process("status", "--json")[1])
         self.assertEqual((report["counts"]["waiting"], len(report["jobs"])), (1200, 1200))
 
-    def test_long_and_wide_names_and_errors_fit(self) -> None:
+    def test_long_and_wide_names_and_errors_fit_and_names_stay_whole(self) -> None:
         long_name = "a/very/long/name/of/a/report/that/ends/in/its/day/2026-12-02"
-        self.run_in_process("add", long_name, "报告" * 30 + "/2026", "\x1b[2J")
+        self.run_in_process("add", long_name, "报告" * 15 + "/2026", "\x1b[2J")
         self.run_in_process("work", "--attempts", "1", "cp", "nothing", "here")
         lines = self.add_and_show("e\u0301" * 30)
         stdout = "\n".join(lines)
-        self.assertIn(
-            "a/very/long/.../day/2026-12-02  given up           1             exit status 1", stdout
-        )
-        self.assertIn("报告报告报告...告报告报告/2026", stdout)
+        self.assertRegex(stdout, rf"\n{long_name}\n +given up +1\n  exit status 1\n")
+        self.assertIn(f"\n{'报告' * 15}/2026\n", stdout)
         self.assertIn("\\x1b[2J", stdout)
 
     @slow

@@ -74,9 +74,10 @@ class PythonExamplesTest(ExampleTest):
                 self.fail("the transaction was admitted")
 
     @slow
-    def test_logging_example(self):
-        # tests/integration/drivers/test_sentry_guide.py runs the second, which needs Sentry's SDK.
-        log_events, _sentry = code_blocks("docs/operations/monitoring.md", "python")
+    def test_monitoring_examples(self):
+        # tests/integration/drivers/test_sentry_guide.py runs the last, which needs Sentry's SDK.
+        health, log_events, _sentry = code_blocks("docs/operations/monitoring.md", "python")
+        self.check_program(health)
         self.check_program(log_events)
 
     @slow

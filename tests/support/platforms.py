@@ -36,7 +36,7 @@ POSIX_ONLY = {
         cli.test_run
         cli.test_run_cleanup
         cli.test_run_signals
-        cli.test_status.TableTest.test_long_and_wide_names_and_errors_fit
+        cli.test_status.TableTest.test_long_and_wide_names_and_errors_fit_and_names_stay_whole
         cli.test_backup.BackupTest
         cli.test_reconcile_command.ReconcileTest.test_no_epoch_is_granted_twice_after_a_restore
         cli.test_work.CancelTest.test_command_of_a_cancelled_job_is_terminated
