@@ -11,7 +11,6 @@ from unittest import mock
 import psycopg
 
 from leasekit import ServerError, add, check_health, list_jobs, list_schedules, list_workers, status
-from tests.cli import test_activity
 from tests.integration.support.backend import PostgresQueueTestCase
 from tests.integration.support.postgres import server
 from tests.queue import test_job_list
@@ -89,6 +88,9 @@ class AccessTest(PostgresQueueTestCase, TaskTestCase):
             exit_status, stdout, stderr = self.leases("status", *argv)
             self.assertEqual((exit_status, stderr), (0, ""))
             self.assertIn("hourly", stdout)
+        self.execute("UPDATE leases_queue SET state = 'done'")
+        self.execute("UPDATE leases_queue SET lane = 'done by task' WHERE epoch = 1")
+        self.assertRegex(self.leases("status")[1], r"\Atask task  2 done\n")
 
     def test_role_that_cannot_read_the_new_tables_keeps_its_reports(self):
         self.execute(f"REVOKE ALL ON leases_worker, leases_lock FROM {self.role}")
@@ -117,7 +119,3 @@ class AccessTest(PostgresQueueTestCase, TaskTestCase):
             with mock.patch.dict(os.environ, LEASES_DB=url):
                 self.assertEqual(self.work(handler, attempts=1), [])
             self.assertEqual(len(list_workers(db=url)), 1)
-
-
-class OverviewTest(PostgresQueueTestCase, test_activity.OverviewTest):
-    pass
