@@ -5,9 +5,9 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from typing import NamedTuple
 
-from leasekit.backends.base import Backend
+from leasekit.backends.base import Backend, Query
 from leasekit.queue.activity import ScheduleStatus, WorkerStatus
-from leasekit.queue.job_status import Job, StatusRow, read_lock_holders
+from leasekit.queue.job_status import OPEN_STATES, Job, StatusRow, read_lock_holders
 from leasekit.records.events.model import format_seconds
 from leasekit.records.jobs import report_sql
 from leasekit.records.jobs.names import quoted
@@ -51,7 +51,7 @@ class Delays:
             return absence
         if were_left:
             text = f"no live worker has a version of task {task!r} that takes these arguments"
-            return Explanation("unknown task", text)
+            return Explanation("unknown task", f"{text}; `leases log NAME` shows why")
         if held_lock:
             holder = self._describe_job(self.lock_holders[held_lock])
             return Explanation("lock", f"the lock {held_lock!r} is held by {holder}")
@@ -61,14 +61,20 @@ class Delays:
         """Explain why a schedule has not got its run."""
         if absence := self._explain_absence(schedule.queue, schedule.task):
             return absence
-        for job in self._running:
-            if job.name == schedule.last_run:
-                text = f"its last run has not ended: {self._describe_job(job)}"
-                return Explanation("unfinished run", text)
-        if schedule.last_run and self._now - schedule.next_at <= self._max_age:  # so it skips times
-            text = f"its last run has not ended: {quoted(schedule.last_run)}, which is waiting"
+        run = self._read_job(schedule.last_run) if schedule.last_run else None
+        if run is None or run.state not in OPEN_STATES:
+            return self._explain_load(schedule.queue, schedule.task)
+        if not run.due_seconds:
+            text = f"its last run has not ended: {self._describe_job(run)}"
             return Explanation("unfinished run", text)
-        return self._explain_load(schedule.queue, schedule.task)
+        held_lock = run.lock if run.lock in self.lock_holders else None
+        cause, text = self.explain_jobs(schedule.queue, schedule.task, held_lock, were_left=False)
+        return Explanation(cause, f"its last run is waiting, because {text}")
+
+    def _read_job(self, name: str) -> Job | None:
+        query: Query = report_sql.STATUS_OF_JOB, {"name": name, "queue": None}
+        now, (rows,) = self._backend.read(query)
+        return StatusRow._make(rows[0]).to_job(now) if rows else None
 
     def _explain_absence(self, queue: str, task: str | None) -> Explanation | None:
         """Return None if a live worker could take the job, or if the workers are not known."""
@@ -79,6 +85,13 @@ class Delays:
         note = ""
         if latest := max(absent, key=lambda worker: worker.seen_at, default=None):
             note = f" ({latest.id} is {latest.state}, last seen {self._age(latest.seen_at)} ago)"
+        heard = {worker.id for worker in self._workers if worker.state != "lost"}
+        unheard = (job for job in self._running if job.owner not in heard)
+        if job := next((job for job in unheard if job.queue == queue), None):
+            note += (
+                f"; {self._describe_job(job)}, still has its lease, so that worker can also be "
+                "alive and unable to write its row, as during a long transaction on SQLite"
+            )
         if not any(worker.state == "live" for worker in of_queue):
             return Explanation("no worker", f"no live worker serves queue {queue!r}{note}")
         lack = f"knows task {task!r}" if task else "takes plain jobs, which belong to no task"
@@ -108,6 +121,8 @@ class Delays:
         return [worker for worker in live if queue in worker.queues and _knows(worker, task)]
 
     def _describe_job(self, job: Job) -> str:
+        if job.state == "waiting" and job.seconds:
+            return f"{quoted(job.name)}, which is due again in {format_seconds(job.seconds)}"
         if job.state != "running" or job.started_at is None:
             return f"{quoted(job.name)}, which is {job.state}, but whose handler may be running"
         return f"{quoted(job.name)}, running on {job.owner} for {self._age(job.started_at)}"

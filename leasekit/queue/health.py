@@ -13,8 +13,8 @@ from leasekit.backends.retry import retry_briefly, suppress_refusal
 from leasekit.errors import MAX_DELAY_SECONDS
 from leasekit.queue.activity import ScheduleStatus, WorkerStatus, read_schedules, read_workers
 from leasekit.queue.delays import Delays
-from leasekit.queue.status import Report, read_report
-from leasekit.records import generated_names, migrations
+from leasekit.queue.status import Filters, Report, read_report
+from leasekit.records import generated_names
 from leasekit.records.events.logger import warn_once
 from leasekit.records.events.model import BLOCKED_DETAIL, format_seconds
 from leasekit.records.events.reader import has_history
@@ -78,7 +78,7 @@ def check_health(
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     max_age = None if max_age is None else wait_seconds(max_age, "max_age")
-    report = read_report((), queue, db, done=False, min_waiting=0)
+    report = read_report(Filters(queue=queue, count_done=False, min_waiting=0), db)
     return HealthCheck(report, partial(warn_once, "%s")).list_problems(max_age)
 
 
@@ -106,16 +106,20 @@ class HealthCheck:
         return workers and [each for each in workers if queue is None or queue in each.queues]
 
     @cached_property
-    def schedules(self) -> list[ScheduleStatus]:
-        """Those whose runs the report would select by their queue and their prefix."""
+    def schedules(self) -> list[ScheduleStatus] | None:
+        """Those whose runs the report would select, or None if this role may not read them."""
         if self._filters.names:
             return []
         queue, prefix = self._filters.queue, self._filters.prefix or ""
-        return [
+        return self._all_schedules and [
             each
-            for each in self._read("read the schedules", read_schedules) or ()
+            for each in self._all_schedules
             if queue in (None, each.queue) and (each.task + generated_names.MARK).startswith(prefix)
         ]
+
+    @cached_property
+    def _all_schedules(self) -> list[ScheduleStatus] | None:
+        return self._read("read the schedules", read_schedules)
 
     def _read[Item](self, action: str, read: Callable[[Backend], list[Item]]) -> list[Item] | None:
         with suppress_refusal(lambda error: self._warn(f"cannot {action}: {error}")):
@@ -140,21 +144,37 @@ class HealthCheck:
         yield from _describe_jobs("requeued", condition, requeued, "; `leases log NAME` shows why")
 
     def _list_requeued(self, backend: Backend) -> list[str]:
-        names = find_requeued(backend, self._filters.queue, self._filters.prefix)
-        selected = set(self._filters.names)
-        return [name for name in names if name in selected or not selected]
+        """Return the open jobs that faults have requeued too many times in a row.
+
+        A worker that shuts down, or an output file that another worker holds, is not a fault. A
+        requeue counts no attempt, so such a job is never given up, and only the history shows it.
+        """
+        rows = self._select(report_sql.LIST_REQUEUED) if has_history(backend) else ()
+        return [name for (name,) in rows]
+
+    def _select(self, template: str, **parameters: int) -> Iterator[Row]:
+        """Run a query for the report's jobs. It must use IN_QUEUE, and can have any size."""
+        of_name = template.replace(sql.IN_QUEUE, f"{sql.IN_QUEUE} AND name = {{name}}")
+        queries = [
+            sql.with_prefix((each, {**values, **parameters}), self._filters.prefix)
+            for each, values in self._filters.queries(of_name, template)
+        ]
+        backend = self._report.backend
+        _, results = retry_briefly(
+            partial(backend.read if self._filters.names else backend.scan, *queries)
+        )
+        return chain.from_iterable(results)
 
     def _check_queue(self) -> Iterator[Problem]:
         queue, backend = self._filters.queue, self._report.backend
         if queue is None or self._report.totals or has_jobs(backend, queue, is_report=True):
             return
-        schedules = self._read("read the schedules", read_schedules) or ()  # with any prefix
-        if not (self.workers or any(each.queue == queue for each in schedules)):
+        if not (self.workers or any(each.queue == queue for each in self._all_schedules or ())):
             message = f"queue {queue!r} has no job, worker or schedule; check its spelling"
             yield Problem("queue", None, (queue,), 1, message)
 
     def _check_delays(self, max_age_seconds: float) -> list[Problem]:
-        late = [each for each in self.schedules if each.late_seconds > max_age_seconds]
+        late = [each for each in self.schedules or () if each.late_seconds > max_age_seconds]
         has_overdue = max(self._report.due_seconds.values(), default=0) > max_age_seconds
         if not (late or has_overdue):
             return []
@@ -183,16 +203,7 @@ class HealthCheck:
     def _read_overdue(self, max_age: timedelta) -> Iterator[Row]:
         # A job whose time is unknown has 0, and is overdue at any age.
         max_age_ms = min(max_age // MILLISECOND, self._report.now - 1)
-        queries = self._filters.queries(
-            report_sql.SUMMARIZE_IF_OVERDUE, report_sql.SUMMARIZE_OVERDUE
-        )
-        _, results = self._report.backend.scan(
-            *(
-                sql.with_prefix((each, {**values, "max_age_ms": max_age_ms}), self._filters.prefix)
-                for each, values in queries
-            )
-        )
-        return chain.from_iterable(results)
+        return self._select(report_sql.SUMMARIZE_OVERDUE, max_age_ms=max_age_ms)
 
     def _describe_schedule(self, delays: Delays, schedule: ScheduleStatus) -> Problem:
         cause, text = delays.explain_schedule(schedule)
@@ -201,27 +212,10 @@ class HealthCheck:
         if not delays.list_capable(schedule.queue, schedule.task):
             options = f"--schedule={schedule.task}", f"--queue={schedule.queue}"
             command = format_command("forget", (), *options, db=self._db)
-            message += f"; if the task was removed, renamed or moved, run `{command}`"
+            message += (
+                f"; start such a worker or, only if the task is gone for good, run `{command}`"
+            )
         return Problem("schedule", cause, (schedule.task,), 1, message)
-
-
-def find_requeued(backend: Backend, queue: str | None, prefix: str | None = None) -> Iterator[str]:
-    """Iterate over the open jobs that faults have requeued too many times in a row.
-
-    A worker that shuts down, or an output file that another worker holds, is not a fault. A
-    requeue counts no attempt, so such a job is never given up, and only the history shows it.
-    """
-
-    def read() -> Iterator[str]:
-        if not has_history(backend) or not migrations.has_queue(backend):
-            return iter(())
-        _, (rows,) = backend.scan(
-            sql.with_prefix((report_sql.LIST_REQUEUED, {"queue": queue}), prefix)
-        )
-        return (name for (name,) in rows)
-
-    with backend.keep_connected():
-        return retry_briefly(read)
 
 
 def _describe_jobs(

@@ -74,9 +74,9 @@ def list_jobs(
         check_queue_name(queue)
     if state is not None and state not in JOB_STATES:
         raise ValueError(f"state must be one of {', '.join(map(repr, JOB_STATES))}, not {state!r}")
+    if type(limit) is int and not 1 <= limit <= MAX_LIMIT:
+        raise ValueError(f"limit must be from 1 to {MAX_LIMIT:,}; pass before= for the next page")
     check_int("limit", limit, 1)
-    if limit > MAX_LIMIT:
-        raise ValueError(f"limit must not exceed {MAX_LIMIT:,}; pass before= for the next page")
     if before is not None and type(before) is not int:
         raise TypeError("before must be the `number` of a Job, as in before=page[-1].number")
     bounds = {"limit": limit, "before": LARGEST if before is None else before}

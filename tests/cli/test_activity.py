@@ -8,7 +8,8 @@ import signal
 import sys
 import unittest
 
-from leasekit import add, list_workers, status
+from leasekit import Progress, add, list_workers, status
+from leasekit.cli.display.activity import format_progress
 from leasekit.cli.display.columns import width_of
 from tests.queue.tasks.support import TaskTestCase, fail
 from tests.support.commands import LEASES, CommandTest, Terminal
@@ -51,7 +52,7 @@ class OverviewTest(TaskTestCase):
             r"task export +1 running, 1 waiting\ntask send_welcome_email +1 given up\n"
             r"task resize in queue images +1 done\n",
             r"workers of queues default, images, for tasks export, resize\n"
-            r"  other:1  live      seen \d+ s ago, up \d+ s, 4 slots, version 1.2.3\n"
+            r"  other:1  live      seen \d+ s ago, started \d+ s ago, 4 slots, v1.2.3\n"
             r"  other:2  draining .*\n"
             r"workers of queue gone, for plain jobs\n  dead:1  lost      seen 3 min ago.*\n",
             r"schedules\n  back_up in queue night\s+0 3 1 1 \* UTC, next in .*\n",
@@ -78,6 +79,17 @@ class OverviewTest(TaskTestCase):
             "added .*\nstarted .*\nfinished .*\nerror type +RuntimeError",
         ):
             self.assertRegex(text, pattern)
+
+    def test_one_name_shows_the_cause_of_its_delay(self):
+        self.assertIn("'user/7' is held by", self.run_in_process("status", self.waiting)[1])
+        self.expire_leases()
+        for names in [], [self.holder]:
+            self.assertIn("lease of other:1 has expired", self.run_in_process("status", *names)[1])
+
+    def test_percentage_is_rounded_down(self):
+        texts = {(29, 100): "29%", (999.9, 1000): "99%", (7, 5): "100%", (0, 0): "0 of 0"}
+        for amounts, text in texts.items():
+            self.assertIn(text, format_progress(Progress(*amounts, "")))
 
     def test_json(self):
         report = json.loads(self.run_in_process("status", "--json", "--queue", "default")[1])

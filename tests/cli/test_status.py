@@ -17,7 +17,7 @@ from leasekit.cli.display.columns import width_of
 from leasekit.cli.display.overview import MAX_ROWS, format_overview
 from leasekit.queue.health import HealthCheck
 from leasekit.queue.job_status import STATES
-from leasekit.queue.status import read_report
+from leasekit.queue.status import Filters, read_report
 from tests.support.commands import CommandTest
 from tests.support.holds import write_output
 from tests.support.queues import QueueTestCase
@@ -108,18 +108,18 @@ class StateTest(QueueTestCase):
         with hold("plain/39", ttl=7200), hold("not a job", ttl=7200):
             for queue in None, "default", "mail", "empty":
                 with self.subTest(queue=queue):
-                    full = read_report((), queue, None, done=False)
-                    brief = read_report((), queue, None, done=False, min_waiting=MAX_ROWS)
+                    full = read_report(Filters(queue=queue), None)
+                    brief = read_report(Filters(queue=queue, min_waiting=MAX_ROWS), None)
                     self.assertEqual(brief.counts(), full.counts())
                     self.assertEqual(bool(brief.totals), bool(full.totals))
                     self.assertEqual(show(brief, abbreviate=True), show(full, abbreviate=True))
                     piped = read_report(
-                        (), queue, None, done=False, min_waiting=0, list_other_waiting=True
+                        Filters(queue=queue, min_waiting=0, list_other_waiting=True), None
                     )
                     self.assertCountEqual(
                         show(piped, abbreviate=False), show(full, abbreviate=False)
                     )
-            report = read_report((), None, None, done=False, min_waiting=2)
+            report = read_report(Filters(min_waiting=2), None)
         waiting = [job.name for job in report.jobs("waiting")]
         self.assertEqual(waiting, ["urgent", "plain/1", "plain/38", "flaky"])
 

@@ -133,6 +133,15 @@ class DumpTest(DumpTestCase):
             hook = "notify", "given up", {"account": "ada", "amount": -1}
             self.assertCountEqual(old_programs.calls, [hook, ("pay", 2), ("sweep",)])
 
+    def test_lists_show_the_times_that_a_tasks_job_has_stored(self):
+        for _ in self.each_dump("0.28.0"):
+            jobs = leasekit.list_jobs(task="deposit")
+            self.assertEqual(
+                {(job.state, job.finished_at is None) for job in jobs if job.state != "free again"},
+                {("done", False), ("given up", False), ("waiting", True)},
+            )
+            self.assertEqual((leasekit.list_workers(), leasekit.list_schedules()), ([], []))
+
     def test_history_stays(self):
         for subtest in self.each_dump("0.15.0", "0.20.0", "0.27.0", "0.28.0"):
             with subtest:

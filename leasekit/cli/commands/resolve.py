@@ -9,7 +9,7 @@ from leasekit.cli.display.causes import digest_keys, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.options import NameOptions, add_prefix_option, create_parser
 from leasekit.queue import api
-from leasekit.queue.status import Report, read_report
+from leasekit.queue.status import Filters, Report, read_report
 from leasekit.records.jobs import values
 
 USAGE: Final = """\
@@ -70,7 +70,7 @@ def resolve(argv: Sequence[str]) -> int:
 def _list_with_same_reason(options: ResolveOptions) -> list[str]:
     """Return the unknown jobs that `leases status` groups with NAME, if they were checked."""
     (name,) = options.names
-    report = read_report((), options.queue, options.db, done=False, prefix=options.prefix)
+    report = read_report(Filters(queue=options.queue, prefix=options.prefix), options.db)
     patterns = {
         job.name: key.pattern
         for job in report.jobs("unknown")

@@ -13,7 +13,7 @@ from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
 from leasekit.cli.options import add_prefix_option, create_parser
 from leasekit.queue import api
-from leasekit.queue.status import read_report
+from leasekit.queue.status import Filters, read_report
 from leasekit.records.jobs.sql import COUNT_UNKNOWN, with_prefix
 
 USAGE: Final = """\
@@ -70,7 +70,7 @@ def _note_unknown_jobs(options: RetryOptions) -> None:
 
 def _list_with_same_reason(names: list[str], options: RetryOptions) -> dict[str, str | None]:
     """Return the reason of each given-up job that `leases status` groups with any of these."""
-    report = read_report((), options.queue, options.db, done=False, prefix=options.prefix)
+    report = read_report(Filters(queue=options.queue, prefix=options.prefix), options.db)
     unseen = set(names)
     keys: set[CauseKey] = set()
     for job in report.jobs("given up"):

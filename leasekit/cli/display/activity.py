@@ -1,6 +1,5 @@
 """Describe workers, schedules and a job's progress for `leases status`."""
 
-import math
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Final
@@ -27,7 +26,7 @@ def format_progress(progress: Progress) -> str:
     text = _format_amount(done)
     if total is not None:
         text += f" of {_format_amount(total)}"
-        text += f" ({math.floor(100 * min(done / total, 1))}%)" if total else ""
+        text += f" ({100 if done >= total else 100 * done // total:.0f}%)" if total else ""
     return f"{text}: {note}" if note else text
 
 
@@ -68,10 +67,9 @@ def _list_names(noun: str, names: Sequence[str]) -> str:
 
 
 def _describe_worker(worker: WorkerStatus, now: datetime) -> str:
-    end = worker.seen_at if worker.state == "lost" else now
     slots = "1 slot" if worker.slots == 1 else f"{worker.slots} slots"
-    seen, up = format_interval(worker.seen_at, now), format_interval(worker.started_at, end)
-    return escape_unprintable(f"seen {seen} ago, up {up}, {slots}, version {worker.version}")
+    seen, age = format_interval(worker.seen_at, now), format_interval(worker.started_at, now)
+    return escape_unprintable(f"seen {seen} ago, started {age} ago, {slots}, v{worker.version}")
 
 
 def format_schedules(

@@ -101,6 +101,8 @@ def _describe_state(job: Job) -> str:
         parts.append("1 attempt" if job.attempts == 1 else f"{job.attempts} attempts")
     if job.state in ("running", "held"):
         parts.append(f"the lease of {job.owner} expires in {format_duration(job.seconds)}")
+    elif job.state == "free again" and job.owner:
+        parts.append(f"the lease of {job.owner} has expired")
     elif job.seconds is not None:
         parts.append(f"due in {format_duration(job.seconds)}")
     return ", ".join(parts)

@@ -90,6 +90,8 @@ def _to_cells(row: StatusRow, now: int) -> Cells:
     attempts = "" if row.queue is None and row.state in ("held", "unknown") else row.attempts
     fixed = _format_fixed(row.state, attempts, row.seconds_left(now))
     detail = _describe_work(row, now) if row.state in LEASED_STATES else row.reason
+    if row.state in ("waiting", "free again") and row.worker:
+        detail = f"the lease of {row.worker} has expired"
     return escape_unprintable(row.name), row.queue or "", fixed, escape_unprintable(detail or "")
 
 

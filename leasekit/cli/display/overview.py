@@ -26,7 +26,7 @@ from leasekit.cli.display.job_table import fit_table, format_table
 from leasekit.queue.health import HealthCheck, Problem
 from leasekit.queue.job_status import OPEN_STATES, StatusRow
 from leasekit.queue.status import Report
-from leasekit.records.schema import WORKER_TABLE
+from leasekit.records.schema import SCHEDULE_TABLE, WORKER_TABLE
 from leasekit.util.shell import format_command
 from leasekit.util.text import escape_unprintable
 from leasekit.util.times import from_unix_ms
@@ -63,7 +63,7 @@ def format_overview(
         *_format_counts(report, abbreviate=abbreviate),
         *_format_activity(report, health, abbreviate=abbreviate),
     ]
-    attention = list(_format_problems(problems, abbreviate=abbreviate))
+    attention = list(format_problems(problems, abbreviate=abbreviate))
     free_lines = math.inf
     if abbreviate:  # the heading and the prompt take three more
         free_lines = max(MIN_FREE_LINES, screen_size()[1] - _count_lines(lines + attention) - 3)
@@ -103,9 +103,12 @@ def _format_activity(report: Report, health: HealthCheck, *, abbreviate: bool) -
         yield from ("", "no workers are listed")
     if health.schedules:
         yield from ("", *format_schedules(health.schedules, now, abbreviate=abbreviate))
+    elif health.schedules is None:
+        yield f"the schedules are not shown, because this role cannot read {SCHEDULE_TABLE}"
 
 
-def _format_problems(problems: Sequence[Problem], *, abbreviate: bool) -> Iterator[str]:
+def format_problems(problems: Sequence[Problem], *, abbreviate: bool) -> Iterator[str]:
+    """Yield the messages, except for the jobs that are grouped by their causes."""
     for problem in problems:
         if problem.kind not in GROUPED_KINDS:
             message = escape_unprintable(problem.message)

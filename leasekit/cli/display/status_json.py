@@ -28,7 +28,7 @@ def print_json(report: Report, health: HealthCheck, problems: Sequence[Problem])
             for (queue, task), counts in report.groups().items()
         ]
         others["workers"] = health.workers and [each._asdict() for each in health.workers]
-        others["schedules"] = [each._asdict() for each in health.schedules]
+        others["schedules"] = health.schedules and [each._asdict() for each in health.schedules]
     others["problems"] = [each._asdict() for each in problems]
 
     print(f'{{"counts": {_encode(report.counts())}, "jobs": [', end="")

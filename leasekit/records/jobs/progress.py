@@ -5,7 +5,6 @@ That object has the epoch of its attempt, so a claim need not clear it.
 
 from typing import Final, NamedTuple
 lazy import json
-lazy import numbers
 
 from leasekit.backends.base import Parameters
 from leasekit.util.text import storable_text
@@ -37,11 +36,11 @@ def check_progress(done: float, total: float | None, note: str) -> Progress:
 
 
 def _check_amount(argument: str, amount: float) -> float:
-    """Return a plain number, also for one of NumPy."""
+    """Return a plain number, also for a `Decimal` or one of NumPy."""
     if type(amount) not in (int, float):
-        if not isinstance(amount, numbers.Real):
-            raise TypeError(f"{argument} must be an int or a float, not {type(amount).__name__}")
-        amount = int(amount) if isinstance(amount, numbers.Integral) else float(amount)
+        if isinstance(amount, str) or not hasattr(amount, "__float__"):
+            raise TypeError(f"{argument} must be a number, not {type(amount).__name__}")
+        amount = float(amount)
     if not 0 <= amount <= LARGEST:
         raise ValueError(f"{argument} must be from 0 to 2**63 - 1")
     return amount

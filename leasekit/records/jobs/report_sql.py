@@ -42,6 +42,7 @@ SELECT queue, task, 'done', count(*), NULL
 FROM leases_queue AS job WHERE state = 'done' AND {IN_QUEUE} AND NOT {_LANE_SHOWS_TASK}
 GROUP BY queue, task
 """
+COUNT_DONE: Final = _COUNT_DONE_BY_LANE, _COUNT_OTHER_DONE
 _SHOWN_STATE: Final = """CASE
     WHEN lease.result IS NOT NULL THEN 'done' WHEN state <> 'open' THEN state
     WHEN deadline > {now} THEN 'running' WHEN due > {now} OR attempts = 0 THEN 'waiting'
@@ -57,11 +58,10 @@ _DUE_SINCE: Final = f"""CASE
 END"""
 _FROM_JOBS: Final = f"FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {IN_QUEUE}"
 _NOT_DONE: Final = "AND state IN ('open', 'given up', 'cancelled', 'unknown')"
-_SUMMARIZE_NOT_DONE: Final = f"""
+SUMMARIZE_NOT_DONE: Final = f"""
 SELECT queue, task, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DONE}
 GROUP BY 1, 2, 3
 """
-SUMMARIES: Final = _SUMMARIZE_NOT_DONE, _COUNT_DONE_BY_LANE, _COUNT_OTHER_DONE
 # The fields of a `StatusRow`.
 _STATUS_COLUMNS: Final = f"""
 name, {_SHOWN_STATE}, attempts, due,
@@ -187,7 +187,6 @@ FROM (
     GROUP BY 1, 2, 3, 4
 ) AS alike ORDER BY first_number
 """
-SUMMARIZE_IF_OVERDUE: Final = SUMMARIZE_OVERDUE.replace(IN_QUEUE, f"{IN_QUEUE} AND name = {{name}}")
 
 # ---- `list_jobs`
 
@@ -195,7 +194,10 @@ SUMMARIZE_IF_OVERDUE: Final = SUMMARIZE_OVERDUE.replace(IN_QUEUE, f"{IN_QUEUE} A
 PAGE_FILTERS: Final = {
     "task": "task = {task}",
     "queue": "queue || '' = {queue}",
-    "state": f"{_SHOWN_STATE} = {{state}}",
+    # With a join instead of the subquery, the planner would read all leases.
+    "state": f"""{{state}} = (
+        SELECT {_SHOWN_STATE} FROM (SELECT 1) AS one LEFT JOIN lease ON resource = name
+    )""",
     "prefix": "substr(name, 1, length({prefix})) = {prefix}",
 }
 RECENT_NUMBERS: Final = 5000
@@ -210,7 +212,7 @@ state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND queue = {queue
 IS_IN_NAME_RANGE: Final = "name >= {prefix} AND name < {after_prefix}"
 LIST_PAGE: Final = f"""
 SELECT payload, {_STATUS_COLUMNS} {FROM_JOB_AND_LEASE} WHERE number IN (
-    SELECT number {FROM_JOB_AND_LEASE} WHERE {{order}} < {{before}} AND {{conditions}}
+    SELECT number FROM leases_queue WHERE {{order}} < {{before}} AND {{conditions}}
     ORDER BY {{order}} DESC LIMIT {{limit}}
 ) ORDER BY number DESC
 """

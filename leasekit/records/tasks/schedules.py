@@ -186,13 +186,13 @@ def _add(session: Session, schedule: Schedule) -> bool:
 def retire(queue: str, task: str, session: Session) -> bool:
     """Retire a schedule that no worker has any longer. Return False if there is none.
 
-    The row stays, so that no time can get a second run.
+    Only reports notice that. If a worker does have it, its runs continue as they would have.
     """
 
     def apply(transaction: Transaction) -> bool:
         for row in map(_ScheduleRow._make, transaction.results[0]):
             if row.queue == queue and row.next_time:
-                _swap(transaction, row, row._replace(next_time=0, versions="{}"))
+                _swap(transaction, row, row._replace(next_time=0))
                 recorder.add(transaction, [event])
                 return True
         return False

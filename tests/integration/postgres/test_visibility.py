@@ -98,7 +98,8 @@ class AccessTest(PostgresQueueTestCase, TaskTestCase):
         for function in list_workers, list_schedules:
             self.assertRaises(ServerError, function, db=self.reader)
         self.assertIn("cannot read leases_worker", self.leases("status")[1])
-        self.assertIsNone(json.loads(self.leases("status", "--json")[1])["workers"])
+        report = json.loads(self.leases("status", "--json")[1])
+        self.assertEqual((report["workers"], report["schedules"]), (None, None))
         self.assertNotIn("leases_workers", self.leases("status", "--prometheus")[1])
         self.assertEqual(len(list_jobs(db=self.reader)), 2)
         exit_status, _, stderr = self.leases("status", "--check", "--max-age", "10")

@@ -75,6 +75,15 @@ class JobDelayTest(DelayTestCase):
         store_worker(tasks=["task"])
         self.assert_cause("overdue", "unknown task", "takes plain jobs")
 
+    def test_unlisted_worker_that_has_a_lease_is_mentioned(self):
+        task = self.define("task")
+        running, _ = task.add(), task.add()
+        self.claim("task")
+        self.clock.sleep(200)
+        self.assert_cause("overdue", "no worker", f"'{running}', running on .* still has its lease")
+        store_worker(tasks=["task"], is_draining=True)
+        self.assert_cause("overdue", "no worker", r"is draining, last seen \w+ ago\)$")
+
     def test_lock_and_its_holder(self):
         task = self.define("task", lock="user/1")
         holder = task.add()
@@ -168,7 +177,7 @@ class ScheduleStatusTest(DelayTestCase):
         self.assertEqual(self.leases(*command)[0], 2)
         self.assertEqual([event.event for event in history()], ["forgotten"])
         self.tasks.work(wait=False)
-        self.assertEqual((len(list_schedules()), self.calls), (1, []))
+        self.assertEqual((len(list_schedules()), self.calls), (1, ["-my task"]))
 
     def test_only_a_worker_of_its_queue_that_knows_the_task_retires_it(self):
         self.define("task", every=HOUR)
@@ -197,7 +206,9 @@ class ScheduleStatusTest(DelayTestCase):
         self.assertNotIn("forget", problem.message)
         self.execute("UPDATE lease SET deadline = 0")
         self.execute("UPDATE leases_queue SET attempt_state = 'ended', due = {now} + 600000")
-        self.assert_cause("schedule", "unfinished run", f"'{run}', which is waiting")
+        self.assert_cause("schedule", "unfinished run", f"'{run}', which is due again")
+        self.execute("UPDATE leases_queue SET due = {now} - 1000")
+        self.assert_cause("schedule", "no worker", "its last run is waiting, because")
 
         cancel(run)
         self.assertEqual(check_health(max_age=100), [])

@@ -6,7 +6,7 @@ import sqlite3
 import threading
 import time
 from contextlib import closing, suppress
-from fractions import Fraction
+from decimal import Decimal
 from unittest import mock
 
 from leasekit import (
@@ -131,7 +131,7 @@ class ProgressTest(TaskTestCase):
             for done in range(1000):
                 held.progress(done, 1000)
             self.wait_until(lambda: self.progress() == (999, 1000, ""))
-            held.progress(Fraction(1, 2), note="at postgresql://me:s3cret@db/x \0 ключ")
+            held.progress(Decimal("0.5"), note="at postgresql://me:s3cret@db/x \0 ключ")
 
         hurry_heartbeats(self)
         add("job")

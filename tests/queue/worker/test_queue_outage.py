@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import GiveUp, OutcomeUnknown, add, history, retry, work
+from leasekit import GiveUp, OutcomeUnknown, add, check_health, history, retry, work
 from leasekit.backends.base import clock
 from leasekit.backends.outage import RECOVERY_MARGIN_SECONDS, OutageView
 from leasekit.backends.retry import is_transient
@@ -18,7 +18,6 @@ from leasekit.backends.urls import locate
 from leasekit.holds.files.publish import StagedFile
 from leasekit.holds.lease_client import LeaseClient
 from leasekit.holds.renewal import RenewalScheduler
-from leasekit.queue.health import find_requeued
 from leasekit.queue.worker.loop import Worker
 from leasekit.queue.worker.settings import check_settings
 from leasekit.records.jobs import transitions
@@ -213,7 +212,9 @@ class RivalAfterOutageTest(QueueTestCase):
         def give_up_and_wait_until_reopened():
             self.claim_as_rival(1)
             self.wait_until(lambda: self.jobs() == [("a", "open", 0)])
-            found.append(list(find_requeued(locate(), None)))
+            found.append(
+                [name for each in check_health() if each.kind == "requeued" for name in each.names]
+            )
 
         def uncount_after_the_rival(worker, check_running=Worker._check_running):
             if self.jobs()[0][1] == "given up":

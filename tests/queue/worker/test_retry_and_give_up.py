@@ -13,14 +13,13 @@ from leasekit import (
     Retry,
     add,
     cancel,
+    check_health,
     coroutines,
     history,
     result,
     status,
     wake,
 )
-from leasekit.backends.urls import locate
-from leasekit.queue.health import find_requeued
 from tests.holds.effects.support import EffectTestCase
 from tests.support.holds import write_output
 from tests.support.slow import slow
@@ -39,7 +38,7 @@ class RetryTest(DecisionTestCase):
     def test_job_runs_again_after_the_delay_without_using_an_attempt(self):
         def handler(held):
             runs.append((held.attempt, self.clock.time_ns() / 1e9))
-            self.assertEqual(list(find_requeued(locate(), None)), [])  # `status --check` passes
+            self.assertEqual(check_health(), [])
             write_output(held, str(len(runs)))
             if len(runs) < 5:
                 raise Retry(after=timedelta(seconds=2), reason="rate limit")
