@@ -19,7 +19,7 @@ Cancelling sets `held.lost`; see `StopRecord`.
 import threading
 import time
 from contextlib import ExitStack
-from typing import Final
+from typing import Final, Protocol
 
 from leasekit.backends.base import Backend, clock
 from leasekit.backends.lazy_session import LazySession
@@ -40,6 +40,16 @@ LOCK_TIMEOUT_FRACTION: Final = 1 / 4  # the longest that a blocked lease delays 
 
 MAX_LOCK_TIMEOUT_SECONDS: Final = 1.0  # `close` has to wait for a call that is in progress
 RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError, OverflowError  # anything else ends the thread
+
+
+class SideWork(Protocol):
+    """Short calls that share the thread and its connection while no renewal is due."""
+
+    def is_needed(self) -> bool:
+        """Return whether the thread must continue even without a lease."""
+
+    def step(self, session: LazySession) -> float:
+        """Make one call at most, and raise no error. Return the seconds until the next."""
 
 
 class _Renewal:
@@ -108,10 +118,18 @@ class _Renewal:
 
 
 class RenewalScheduler:
-    """Owns the renewal thread, which runs only while there are leases to renew."""
+    """Owns the renewal thread, which runs only while it has leases to renew or `side_work`."""
 
-    def __init__(self, backend: Backend, ttl_ms: int, outage: OutageView | None = None) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        ttl_ms: int,
+        outage: OutageView | None = None,
+        side_work: SideWork | None = None,
+    ) -> None:
         self._backend = backend
+        self._side_work = side_work
+        self._side_work_at = 0.0
         self._outage = outage or OutageView(ttl_ms / 1000)
         self._ttl_ms = ttl_ms
         self._ttl_seconds = ttl_ms / 1000
@@ -171,13 +189,20 @@ class RenewalScheduler:
             with self._lock:
                 self._drop_finished()
                 renewals = sorted(self._renewals, key=lambda renewal: renewal.due)
-                if not renewals:
+                if not (renewals or (self._side_work and self._side_work.is_needed())):
                     self._is_running = False
                     break
             now = time.monotonic()
             if due := [renewal for renewal in renewals if renewal.due <= now]:
                 return due
-            self._closed.wait(min(renewals[0].due - now, self._ttl_seconds * POLL_FRACTION))
+            poll_at = now + self._ttl_seconds * POLL_FRACTION
+            wake_at = min(renewals[0].due, poll_at) if renewals else poll_at
+            if self._side_work:
+                if now >= self._side_work_at:
+                    with prevent_suspension():
+                        self._side_work_at = now + self._side_work.step(self._session)
+                wake_at = min(wake_at, self._side_work_at)
+            self._closed.wait(wake_at - time.monotonic())
         return []
 
     def _renew(self, pending: list[_Renewal]) -> None:

@@ -13,6 +13,7 @@ from leasekit.records import migrations, workers
 from leasekit.records.schema import SCHEDULE_TABLE, WORKER_TABLE
 from leasekit.records.tasks.sql import STATUS_OF_SCHEDULES
 from leasekit.util.times import from_unix_ms, to_datetime
+from leases import LeasesError
 
 
 class WorkerStatus(NamedTuple):
@@ -110,6 +111,9 @@ def list_schedules(*, db: DatabaseArgument = None) -> list[ScheduleStatus]:
 
 def read_workers(backend: Backend) -> list[WorkerStatus]:
     """Implement `list_workers` for a database that has a queue."""
+    tables = retry_briefly(lambda: backend.read((migrations.LIST_TABLES, {}))).results[0]
+    if (WORKER_TABLE,) not in tables:
+        raise LeasesError(f"the table {WORKER_TABLE} is missing; run `leases migrate`")
     now, (rows,) = _read(backend, workers.LIST, WORKER_TABLE)
     return [_parse_worker(row, now) for row in rows]
 

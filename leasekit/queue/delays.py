@@ -21,6 +21,16 @@ class Explanation(NamedTuple):
     text: str
 
 
+class OverdueJobs(NamedTuple):
+    """What decides why some jobs have not started."""
+
+    queue: str
+    task: str | None
+    held_lock: str | None = None
+    were_left: bool = False  # by a worker whose function could not take their arguments
+    were_set_aside: bool = False  # because their lock was held
+
+
 class Delays:
     """Explains the delays in one report. `workers` is None if this role may not read them."""
 
@@ -43,10 +53,9 @@ class Delays:
         """The job that has each lock."""
         return read_lock_holders(self._backend)
 
-    def explain_jobs(
-        self, queue: str, task: str | None, held_lock: str | None, *, were_left: bool
-    ) -> Explanation:
+    def explain_jobs(self, jobs: OverdueJobs) -> Explanation:
         """Explain why jobs have not started."""
+        queue, task, held_lock, were_left, were_set_aside = jobs
         if absence := self._explain_absence(queue, task):
             return absence
         if were_left:
@@ -55,7 +64,7 @@ class Delays:
         if held_lock:
             holder = self._describe_job(self.lock_holders[held_lock])
             return Explanation("lock", f"the lock {held_lock!r} is held by {holder}")
-        return self._explain_load(queue, task)
+        return self._explain_load(queue, task, has_lock=were_set_aside)
 
     def explain_schedule(self, schedule: ScheduleStatus) -> Explanation:
         """Explain why a schedule has not got its run."""
@@ -68,7 +77,7 @@ class Delays:
             text = f"its last run has not ended: {self._describe_job(run)}"
             return Explanation("unfinished run", text)
         held_lock = run.lock if run.lock in self.lock_holders else None
-        cause, text = self.explain_jobs(schedule.queue, schedule.task, held_lock, were_left=False)
+        cause, text = self.explain_jobs(OverdueJobs(schedule.queue, schedule.task, held_lock))
         return Explanation(cause, f"its last run is waiting, because {text}")
 
     def _read_job(self, name: str) -> Job | None:
@@ -78,7 +87,7 @@ class Delays:
 
     def _explain_absence(self, queue: str, task: str | None) -> Explanation | None:
         """Return None if a live worker could take the job, or if the workers are not known."""
-        if self._workers is None or self.list_capable(queue, task):
+        if self._workers is None or self._list_capable(queue, task):
             return None
         of_queue = [worker for worker in self._workers if queue in worker.queues]
         absent = [worker for worker in of_queue if _knows(worker, task)]
@@ -97,17 +106,19 @@ class Delays:
         lack = f"knows task {task!r}" if task else "takes plain jobs, which belong to no task"
         return Explanation("unknown task", f"no live worker of queue {queue!r} {lack}{note}")
 
-    def _explain_load(self, queue: str, task: str | None) -> Explanation:
-        if not (workers := self.list_capable(queue, task)):
-            return Explanation(None, "the cause is unknown, because this role cannot read workers")
+    def _explain_load(self, queue: str, task: str | None, *, has_lock: bool = False) -> Explanation:
+        if not (workers := self._list_capable(queue, task)):
+            return Explanation(None, "the cause is unknown, because the workers cannot be read")
         served = {(worker.id, each) for worker in workers for each in worker.queues}
         running = [job for job in self._running if (job.owner, job.queue) in served]
         latest = max(workers, key=lambda worker: worker.seen_at)
         seen = f"{latest.id} was last seen {self._age(latest.seen_at)} ago"
+        slot_count = sum(worker.slots for worker in workers)
+        if has_lock and len(running) < slot_count:  # which is between two holders
+            return Explanation("lock", f"they take turns on a lock ({seen})")
         if not running:  # which also happens just before a worker counts as lost
             text = f"no worker of queue {queue!r} takes jobs; {seen}, and may be dead or paused"
             return Explanation("no worker", text)
-        slot_count = sum(worker.slots for worker in workers)
         old = [job for job in running if self._now - (job.started_at or self._now) > self._max_age]
         if len(old) >= slot_count:
             text = f"every slot has a run that has not ended, such as {self._describe_job(old[0])}"
@@ -115,7 +126,12 @@ class Delays:
         load = f"{len(running)} of {slot_count} slots busy"
         return Explanation("backlog", f"queue {queue!r} has a backlog, with {load} ({seen})")
 
-    def list_capable(self, queue: str, task: str | None) -> list[WorkerStatus]:
+    def is_abandoned(self, schedule: ScheduleStatus) -> bool:
+        """Return whether no worker looks at a schedule any longer, or is about to."""
+        is_served = self._list_capable(schedule.queue, schedule.task)
+        return not is_served and self._now - schedule.next_at > self._max_age
+
+    def _list_capable(self, queue: str, task: str | None) -> list[WorkerStatus]:
         """Return the live workers that could run a job."""
         live = (worker for worker in self._workers or () if worker.state == "live")
         return [worker for worker in live if queue in worker.queues and _knows(worker, task)]

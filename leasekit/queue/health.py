@@ -12,7 +12,7 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly, suppress_refusal
 from leasekit.errors import MAX_DELAY_SECONDS
 from leasekit.queue.activity import ScheduleStatus, WorkerStatus, read_schedules, read_workers
-from leasekit.queue.delays import Delays
+from leasekit.queue.delays import Delays, Explanation, OverdueJobs
 from leasekit.queue.status import Filters, Report, read_report
 from leasekit.records import generated_names
 from leasekit.records.events.logger import warn_once
@@ -26,8 +26,6 @@ from leasekit.util.shell import format_command
 from leasekit.util.times import MILLISECOND
 
 MAX_NAMES: Final = 3  # in one problem
-
-_Alike = tuple[str, str | None, str | None, bool]  # a queue, a task, a held lock and `were_left`
 
 
 class Problem(NamedTuple):
@@ -160,10 +158,10 @@ class HealthCheck:
             for each, values in self._filters.queries(of_name, template)
         ]
         backend = self._report.backend
-        _, results = retry_briefly(
-            partial(backend.read if self._filters.names else backend.scan, *queries)
-        )
-        return chain.from_iterable(results)
+        if self._filters.names:
+            return chain.from_iterable(retry_briefly(partial(backend.read, *queries)).results)
+        _, (rows,) = retry_briefly(partial(backend.scan, *queries))
+        return iter(rows)
 
     def _check_queue(self) -> Iterator[Problem]:
         queue, backend = self._filters.queue, self._report.backend
@@ -185,14 +183,16 @@ class HealthCheck:
 
     def _describe_overdue(self, delays: Delays, max_age: timedelta) -> Iterator[Problem]:
         """Yield a problem for the overdue jobs of each cause."""
-        totals, names = Counter[_Alike](), dict[_Alike, list[str]]()
-        for queue, task, lock, were_left, count, name in self._read_overdue(max_age):
+        totals, names = Counter[OverdueJobs](), dict[OverdueJobs, list[str]]()
+        for queue, task, lock, were_left, were_set_aside, count, name in self._read_overdue(
+            max_age
+        ):
             held_lock = lock if lock and lock in delays.lock_holders else None
-            totals[alike := (queue, task, held_lock, bool(were_left))] += count
+            totals[alike := OverdueJobs(queue, task, held_lock, were_left, were_set_aside)] += count
             names[alike] = [*names.get(alike, ()), name][:MAX_NAMES]
-        groups: dict[tuple[str | None, str], list[_Alike]] = {}
+        groups: dict[Explanation, list[OverdueJobs]] = {}
         for alike in totals:
-            groups.setdefault(delays.explain_jobs(*alike[:3], were_left=alike[3]), []).append(alike)
+            groups.setdefault(delays.explain_jobs(alike), []).append(alike)
         condition = f"due for longer than {format_seconds(max_age.total_seconds())}"
         for (cause, text), group in groups.items():
             first = tuple(islice(chain.from_iterable(names[each] for each in group), MAX_NAMES))
@@ -209,7 +209,7 @@ class HealthCheck:
         cause, text = delays.explain_schedule(schedule)
         lateness = format_seconds(schedule.late_seconds)
         message = f"the schedule of task {schedule.task!r} is {lateness} overdue; {text}"
-        if not delays.list_capable(schedule.queue, schedule.task):
+        if delays.is_abandoned(schedule):
             options = f"--schedule={schedule.task}", f"--queue={schedule.queue}"
             command = format_command("forget", (), *options, db=self._db)
             message += (

@@ -96,8 +96,9 @@ class Job(_JobFields):
             read in the same cases as `arguments`.
         parent: Name of the job or hold whose `Task.add` has derived this job's name, or `None`.
         progress: The latest `Progress` of its latest attempt, or `None`.
-        added_at: When the job was added, as a `datetime` in UTC. This time and the next two are
-            `None` if a release before 0.29.0 has not stored them.
+        added_at: When the job was added, as a `datetime` in UTC. A release before 0.29.0 has not
+            stored this time or the next two. Its job has the time at which it last became due
+            before the migration, or `None`.
         started_at: When its latest attempt started, or `None`.
         finished_at: When it became done, given up, cancelled or unknown. `None` in the other
             states, and if a hold has completed it.

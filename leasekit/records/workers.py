@@ -15,6 +15,10 @@ INSERT INTO leases_worker (token, {_DESCRIPTION}, started_at, seen_at) VALUES (
 ON CONFLICT (token) DO UPDATE SET queues = excluded.queues, tasks = excluded.tasks,
 is_draining = excluded.is_draining, seen_at = excluded.seen_at
 """
+HAS_OTHER_TABLE: Final = """
+SELECT 1 FROM sqlite_master WHERE type = 'table' AND name NOT IN ('lease', 'sink')
+AND substr(name, 1, 7) NOT IN ('leases_', 'sqlite_')
+"""
 REMOVE: Final = "DELETE FROM leases_worker WHERE token = {token}"
 # A row can also be ahead of the time, if the clock was set back.
 _IS_LISTED: Final = f"abs({{now}} - seen_at) <= {LISTED_FOR_MS}"

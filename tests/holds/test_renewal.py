@@ -78,7 +78,7 @@ class RenewalThreadTest(RenewalTestCase):
 
         output = self.folder / "{name}.md"
         asyncio.run(coroutines.work(handler, output=output, ttl=3, attempts=1))
-        self.assertEqual(observed, [(16, 3)])  # the others are the main loop and the heartbeat
+        self.assertEqual(observed, [(16, 2)])  # the other thread claims and completes jobs
 
     def test_worker_renews_again_after_being_idle(self):
         add("job")

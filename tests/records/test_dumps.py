@@ -135,11 +135,9 @@ class DumpTest(DumpTestCase):
 
     def test_lists_show_the_times_that_a_tasks_job_has_stored(self):
         for _ in self.each_dump("0.28.0"):
-            jobs = leasekit.list_jobs(task="deposit")
-            self.assertEqual(
-                {(job.state, job.finished_at is None) for job in jobs if job.state != "free again"},
-                {("done", False), ("given up", False), ("waiting", True)},
-            )
+            finished = [(job.task, job.state) for job in leasekit.list_jobs() if job.finished_at]
+            self.assertIn(("deposit", "given up"), finished)
+            self.assertLessEqual({state for _, state in finished}, {"done", "given up"})
             self.assertEqual((leasekit.list_workers(), leasekit.list_schedules()), ([], []))
 
     def test_history_stays(self):

@@ -26,7 +26,6 @@ from leasekit.cli.display.job_table import fit_table, format_table
 from leasekit.queue.health import HealthCheck, Problem
 from leasekit.queue.job_status import OPEN_STATES, StatusRow
 from leasekit.queue.status import Report
-from leasekit.records.schema import SCHEDULE_TABLE, WORKER_TABLE
 from leasekit.util.shell import format_command
 from leasekit.util.text import escape_unprintable
 from leasekit.util.times import from_unix_ms
@@ -35,6 +34,7 @@ MAX_ROWS: Final = 15  # in an abbreviated table
 MAX_LABEL_WIDTH: Final = 36  # in the counts; a longer label shifts the rest of its row
 MIN_FREE_LINES: Final = 12  # for the causes and the table, however many lines precede them
 GROUPED_KINDS: Final = "given up", "unknown"  # the causes account for these problems and states
+UNREADABLE: Final = "the {} cannot be read; `leases status --check` says why"
 STATE_ORDER: Final = (
     "running",
     "held",
@@ -98,13 +98,13 @@ def _format_activity(report: Report, health: HealthCheck, *, abbreviate: bool) -
     if health.workers:
         yield from ("", *format_workers(health.workers, now, abbreviate=abbreviate))
     elif health.workers is None:
-        yield from ("", f"the workers are not shown, because this role cannot read {WORKER_TABLE}")
+        yield from ("", UNREADABLE.format("workers"))
     elif health.schedules or any(report.counts()[state] for state in OPEN_STATES):
         yield from ("", "no workers are listed")
     if health.schedules:
         yield from ("", *format_schedules(health.schedules, now, abbreviate=abbreviate))
     elif health.schedules is None:
-        yield f"the schedules are not shown, because this role cannot read {SCHEDULE_TABLE}"
+        yield UNREADABLE.format("schedules")
 
 
 def format_problems(problems: Sequence[Problem], *, abbreviate: bool) -> Iterator[str]:

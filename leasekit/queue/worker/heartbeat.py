@@ -2,13 +2,13 @@
 
 No failure here reaches a job or the worker's view of an outage, and a later call tries again.
 
-The main loop renews the row after one of its own calls, so that an idle worker needs no second
-connection. A thread does so during longer jobs, and stores all progress.
+The writes have no connection of their own, which a server could then refuse to a renewal. The main
+loop renews the row after one of its own calls. During a longer job, the renewal thread does so
+between its renewals, and stores the progress.
 """
 
 import math
 import os
-import threading
 import time
 from collections.abc import Callable
 from functools import partial
@@ -18,7 +18,7 @@ lazy import json
 from leasekit.backends.base import Parameters, Session, worker_id
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.outage import OutageView
-from leasekit.backends.retry import DATABASE_ERRORS, is_transient
+from leasekit.backends.retry import is_transient
 from leasekit.backends.sqlite.own_lock import find_own_lock
 from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.reporting import Reporter
@@ -26,18 +26,14 @@ from leasekit.queue.worker.settings import WorkerSettings
 from leasekit.records import workers
 from leasekit.records.jobs.progress import Progress, to_parameters
 from leasekit.records.jobs.sql import SET_PROGRESS
-from leasekit.util.suspension import prevent_suspension
-from leasekit.util.threads import Wakeup, start_with_signals_blocked
-from leases import __version__, raise_if_interrupt, suppress_errors
+from leases import __version__, raise_if_interrupt
 
 FIRST_RENEWAL_SECONDS: Final = 1.0  # a worker that ends sooner has no row
-RETRY_SECONDS: Final = 3.0  # after a renewal that an outage has prevented
+RETRY_SECONDS: Final = 1.0  # after a write has failed
 CLEANUP_SECONDS: Final = 3600.0  # between two removals of the expired rows
-CHECK_SECONDS: Final = 0.5  # between the thread's looks at the progress and at the row
-TIMEOUT_SECONDS: Final = 1.0  # of the thread's calls, and of the wait for its end
-WRITE_ERRORS: Final = *DATABASE_ERRORS, OSError
-# These writes need not survive a crash, so they wait neither for the disk nor for a standby.
-SKIP_SYNC: Final = "SET LOCAL synchronous_commit = off;"
+CHECK_SECONDS: Final = 0.5  # between the renewal thread's looks at the progress and at the row
+# These writes need not survive a crash, so they wait for no disk, no standby and hardly any lock.
+SERVER_SETTINGS: Final = "SET LOCAL synchronous_commit = off; SET LOCAL lock_timeout = '50ms';"
 
 
 class DescribedWorker(Protocol):
@@ -69,15 +65,9 @@ class Heartbeat:
         self._clean_up_at = -math.inf
         self._may_have_row = self._was_leaving = self._has_warned = False
         self._stored: dict[Attempt, Progress | None] = {}
-        self._closed = Wakeup()
-        self._thread = threading.Thread(target=self._run, name="leasekit-heartbeat", daemon=True)
+        self._writes: list[Callable[[Session], None]] = []  # that remain of the latest look
 
     # ---- On the worker's thread
-
-    def start(self) -> None:
-        """Start the thread, unless the process has too many."""
-        with suppress_errors(RuntimeError):
-            start_with_signals_blocked(self._thread)
 
     def renew_if_due(self, session: Session) -> None:
         """Renew the row through a session that has just reached the database."""
@@ -85,40 +75,60 @@ class Heartbeat:
             self._try(partial(self._renew, session))
 
     def close(self, session: Session) -> None:
-        """Stop the thread, and remove the row unless the worker or its database has failed."""
-        self._closed.set()
-        with suppress_errors(RuntimeError):  # it was never started
-            self._thread.join(TIMEOUT_SECONDS)
+        """Remove the row unless the worker or its database has failed. Renewal must have ended."""
         is_clean = not (self.has_failed or self._worker.outage.is_in_outage())
         if self._may_have_row and is_clean and os.getpid() == self._pid:
             self._try(partial(_write, session, workers.REMOVE, {"token": self._token}))
 
-    # ---- On the heartbeat's thread
+    # ---- On the renewal thread, as its `SideWork`
 
-    def _run(self) -> None:
-        backend = self._worker.settings.backend
-        session = LazySession(backend, TIMEOUT_SECONDS, max_connect_seconds=2 * TIMEOUT_SECONDS)
-        try:
-            while not self._closed.wait(CHECK_SECONDS):
-                if not self._try(partial(self._check, session)):
-                    session.close()
-        finally:
-            session.close()
+    def is_needed(self) -> bool:
+        """Return whether a handler is running, even one that has lost its lease."""
+        return bool(self._running)
 
-    def _check(self, session: LazySession) -> None:
+    def step(self, session: LazySession) -> float:
+        """Make one write at most. Return the seconds until the next call."""
+        self._writes = self._writes or self._list_writes()
+        if self._writes and not self._try(partial(self._write_next, session)):
+            return RETRY_SECONDS
+        return 0.0 if self._writes else CHECK_SECONDS
+
+    def _list_writes(self) -> list[Callable[[Session], None]]:
         self._stored = {attempt: self._stored.get(attempt) for attempt in self._running.copy()}
-        if not self._stored or find_own_lock(self._worker.settings.backend):
-            return
+        writes: list[Callable[[Session], None]] = [
+            partial(self._store_progress, attempt)
+            for attempt, stored in self._stored.items()
+            if attempt.read_progress() != stored
+        ]
         is_outdated = self._may_have_row and self._worker.is_leaving() != self._was_leaving
-        if is_outdated or time.monotonic() >= self._renew_at + CHECK_SECONDS:
-            with prevent_suspension():
-                self._try(lambda: self._renew(session.open()))
-        for attempt, stored in self._stored.items():
-            if (progress := attempt.read_progress()) and progress != stored:
-                parameters = to_parameters(attempt.name, attempt.claimed.epoch, progress)
-                with prevent_suspension():
-                    _write(session.open(), SET_PROGRESS, parameters)
-                self._stored[attempt] = progress
+        if self._stored and (is_outdated or time.monotonic() >= self._renew_at + CHECK_SECONDS):
+            writes.append(self._renew_beside_jobs)
+        return writes
+
+    def _write_next(self, session: LazySession) -> None:
+        write, backend = self._writes.pop(), self._worker.settings.backend
+        if find_own_lock(backend) or self._worker.outage.is_in_outage():
+            return
+        if backend.is_server or backend.exists():  # opening would create a file that was removed
+            write(session.open())
+
+    def _store_progress(self, attempt: Attempt, session: Session) -> None:
+        if progress := attempt.read_progress():
+            _write(
+                session, SET_PROGRESS, to_parameters(attempt.name, attempt.claimed.epoch, progress)
+            )
+            self._stored[attempt] = progress
+
+    def _renew_beside_jobs(self, session: Session) -> None:
+        """In the application's SQLite file, wait as long as the renewal of a default lease does.
+
+        A write fails any transaction there that has read and has yet to write.
+        """
+        started_at = min(attempt.calls.started_at for attempt in self._stored)
+        is_early = time.monotonic() < started_at + workers.RENEWAL_SECONDS
+        is_file = not session.backend.is_server
+        if not (is_early and is_file and session.read((workers.HAS_OTHER_TABLE, {})).results[0]):
+            self._renew(session)
 
     # ---- On either
 
@@ -147,7 +157,7 @@ class Heartbeat:
         """Return whether a call has succeeded. Report the first error that is no outage."""
         try:
             write()
-        except WRITE_ERRORS as error:
+        except Exception as error:
             raise_if_interrupt(error)
             if not (is_transient(error) or self._has_warned):
                 self._has_warned = True
@@ -159,5 +169,5 @@ class Heartbeat:
 
 
 def _write(session: Session, template: str, parameters: Parameters) -> None:
-    prefix = SKIP_SYNC if session.backend.is_server else ""
+    prefix = SERVER_SETTINGS if session.backend.is_server else ""
     session.write_unsynced(prefix + template, parameters)

@@ -1,9 +1,9 @@
 """The queue worker, which claims jobs, passes them to an executor and records their outcomes.
 
 `Worker.run` is the main loop. It runs on one thread, which makes all of the worker's database calls
-except those of renewals and of its `Heartbeat`. The jobs that have ended since its last turn are
-recorded in one transaction, which also claims a job for each free slot. Python handlers, commands
-and coroutines differ only in the executor.
+except those of the renewal thread. The jobs that have ended since its last turn are recorded in one
+transaction, which also claims a job for each free slot. Python handlers, commands and coroutines
+differ only in the executor.
 """
 
 import math
@@ -162,12 +162,14 @@ class Worker:
     def _open(self) -> None:
         """Create what `close` ends, so that the worker can run, or run again."""
         settings = self.settings
-        self.scheduler = RenewalScheduler(settings.backend, settings.ttl_ms, self.outage)
+        self._heartbeat = Heartbeat(self, self._running)
+        self.scheduler = RenewalScheduler(
+            settings.backend, settings.ttl_ms, self.outage, self._heartbeat
+        )
         self.timer = SharedTimer()
         self.shared_session = SharedSession(
             settings.backend, settings.busy_timeout_seconds, outage=self.outage
         )
-        self._heartbeat = Heartbeat(self, self._running)
         self._store: JobStore | None = None
         self._is_stopping = self.is_paused = False
 
@@ -393,8 +395,9 @@ class Worker:
         """Record or requeue every remaining attempt, stop renewal, and close the database."""
         if self._store is None:
             return
-        with closing(self._store), closing(self.scheduler), ExitStack() as cleanup:
+        with closing(self._store), ExitStack() as cleanup:
             cleanup.callback(self._heartbeat.close, self._store.session)
+            cleanup.callback(self.scheduler.close)
             cleanup.callback(self.timer.close)
             cleanup.callback(self.shared_session.close)
             if self.settings.output_pattern:
@@ -457,7 +460,6 @@ class Worker:
         if self._store is None:
             self._store = self.wait_out(self._new_store)
             self.shared_session.owner_session = self._store.session
-            self._heartbeat.start()
         return self._store
 
     def _new_store(self) -> JobStore:

@@ -21,6 +21,7 @@ from leasekit.records.jobs.sql import (
     IS_RECENT,
     PLAIN_LANE,
     RESULT_COLUMNS,
+    WAITING_LANE,
 )
 from leasekit.records.leases.statements import FROM_OPEN_INTENTS
 from leasekit.records.steps.sql import EFFECT_COLUMNS, LACKS_RESULT
@@ -178,10 +179,11 @@ WHERE kept_until > {{now}} OR (deadline > {{now}} AND lease.result IS NULL)
 """
 # For the jobs that are alike: what they have in common, their count, and the first of them.
 SUMMARIZE_OVERDUE: Final = f"""
-SELECT queue, task, lock_name, was_left, job_count,
+SELECT queue, task, lock_name, was_left, was_set_aside, job_count,
     (SELECT name FROM leases_queue WHERE number = first_number)
 FROM (
     SELECT queue, task, lock_name, left_by IS NOT NULL AND {IS_RECENT} AS was_left,
+        max(CASE WHEN lane = '{WAITING_LANE}' || lock_name THEN 1 ELSE 0 END) AS was_set_aside,
         count(*) AS job_count, min(number) AS first_number
     {_FROM_JOBS} AND state = 'open' AND {_DUE_SINCE} < {{now}} - {{max_age_ms}}
     GROUP BY 1, 2, 3, 4

@@ -11,7 +11,7 @@ from unittest import mock
 import psycopg
 
 from leasekit import ServerError, add, check_health, list_jobs, list_schedules, list_workers, status
-from tests.integration.support.backend import PostgresQueueTestCase
+from tests.integration.support.backend import CONNECTIONS, PostgresQueueTestCase
 from tests.integration.support.postgres import server
 from tests.queue import test_job_list
 from tests.queue.tasks import test_delays
@@ -28,8 +28,21 @@ class WorkerRowTest(PostgresQueueTestCase, test_heartbeat.WorkerRowTest):
         add("job")
         with psycopg.connect(self.url) as connection, self.assertNoLogs("leasekit", "WARNING"):
             connection.execute("LOCK leases_worker")
-            self.work(lambda held: time.sleep(0.1), attempts=1, ttl=1)
+            self.work(lambda held: time.sleep(0.1), attempts=1)
         self.assertEqual(self.jobs("state, epoch"), [("done", 1)])
+
+    def test_worker_with_a_long_job_needs_only_two_connections(self):
+        def handler(held):
+            held.progress(1)
+            self.wait_until(lambda: self.rows("SELECT progress FROM leases_queue") != [(None,)])
+            deadlines = self.rows("SELECT deadline FROM lease")
+            self.wait_until(lambda: self.rows("SELECT deadline FROM lease") != deadlines)
+            self.calls.append(self.rows(CONNECTIONS))
+
+        hurry_heartbeats(self)
+        add("job")
+        self.work(handler, ttl=1)
+        self.assertEqual(self.calls, [[(2,)]])
 
 
 class ProgressTest(PostgresQueueTestCase, test_heartbeat.ProgressTest):
@@ -97,7 +110,7 @@ class AccessTest(PostgresQueueTestCase, TaskTestCase):
         self.execute("ALTER TABLE leases_schedule ENABLE ROW LEVEL SECURITY")
         for function in list_workers, list_schedules:
             self.assertRaises(ServerError, function, db=self.reader)
-        self.assertIn("cannot read leases_worker", self.leases("status")[1])
+        self.assertIn("the workers cannot be read", self.leases("status")[1])
         report = json.loads(self.leases("status", "--json")[1])
         self.assertEqual((report["workers"], report["schedules"]), (None, None))
         self.assertNotIn("leases_workers", self.leases("status", "--prometheus")[1])

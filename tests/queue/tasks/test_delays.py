@@ -93,6 +93,9 @@ class JobDelayTest(DelayTestCase):
         store_worker(tasks=["task"], slots=4)
         pattern = f"2 due .* lock 'user/1' is held by '{holder}', running on other:1 for 3m"
         self.assert_cause("overdue", "lock", pattern)
+        self.assertEqual(self.claim("task", slots=2), [])  # which sets them aside
+        self.execute(f"DELETE FROM leases_queue WHERE name = '{holder}'")
+        self.assert_cause("overdue", "lock", "2 due .* take turns on a lock")
 
     def test_backlog_and_runs_that_have_not_ended(self):
         task = self.define("task", lock="free/{key}")
@@ -199,6 +202,8 @@ class ScheduleStatusTest(DelayTestCase):
         self.assertAlmostEqual(schedule.late_seconds, 180, delta=30)
         self.assertEqual([(each.name, each.event) for each in history()], [(run, "time_skipped")])
         self.assertIn(f"for the unfinished run {run}", self.leases("status")[1])
+
+        self.assertNotIn("forget", check_health(max_age=100)[-1].message)  # a worker has it
 
         self.claim("task")
         store_worker(tasks=["task"], slots=4)

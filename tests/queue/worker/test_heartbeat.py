@@ -2,17 +2,21 @@
 
 import asyncio
 import math
+import os
 import sqlite3
 import threading
 import time
+import unittest
 from contextlib import closing, suppress
 from decimal import Decimal
 from unittest import mock
 
 from leasekit import (
+    LeasesError,
     Progress,
     add,
     cancel,
+    check_health,
     coroutines,
     hold,
     list_jobs,
@@ -27,6 +31,7 @@ from leasekit.queue.worker.loop import Worker
 from leasekit.records import workers
 from leases import __version__
 from tests.queue.tasks.support import TaskTestCase, fail
+from tests.support.commands import CommandTest
 from tests.support.heartbeats import hurry_heartbeats, store_worker
 from tests.support.queues import succeed
 from tests.support.slow import slow
@@ -69,16 +74,20 @@ class WorkerRowTest(TaskTestCase):
     def test_row_is_renewed_while_a_handler_occupies_the_only_thread(self):
         def handler(held):
             (first,) = list_workers()
+            cancel("job")
+            held.lost.wait(30)  # so no lease is left to renew
             self.clock.sleep(20)
             self.wait_until(lambda: (list_workers()[0].seen_at - first.seen_at).seconds >= 20)
             with mock.patch.object(workers, "RENEWAL_SECONDS", 600):
                 time.sleep(0.1)  # so that only the change itself can cause the next renewal
                 with mock.patch.object(Worker, "is_leaving", return_value=True):
                     self.wait_until(lambda: list_states() == ["draining"])
+                    self.calls.append("ended")
 
         hurry_heartbeats(self)
         add("job")
-        self.assertEqual(self.work(handler, attempts=1), [])
+        self.work(handler, ttl=0.3)
+        self.assertEqual(self.calls, ["ended"])
 
     def test_idle_worker_renews_its_row_without_another_connection(self):
         def sleep(seconds):
@@ -115,11 +124,50 @@ class WorkerRowTest(TaskTestCase):
         (warning,) = logs.output
         self.assertIn("may not show this worker", warning)
 
-    def test_worker_needs_no_heartbeat_thread(self):
+    def test_dropped_table_leaves_the_check_working_and_migrate_restores_it(self):
         add("job")
-        with mock.patch.object(heartbeat, "start_with_signals_blocked", side_effect=RuntimeError):
-            self.work(succeed)
-        self.assertEqual(self.states(), ["done"])
+        self.execute("DROP TABLE leases_worker")
+        self.clock.sleep(100)
+        self.assertEqual(
+            [(each.kind, each.cause) for each in check_health(max_age=1)], [("overdue", None)]
+        )
+        self.assertRaisesRegex(LeasesError, "run `leases migrate`", list_workers)
+        self.environment = dict(os.environ)
+        self.assertEqual(CommandTest.run_in_process(self, "migrate")[0], 0)
+        self.assertEqual((list_workers(), self.states()), ([], ["open"]))
+
+    @sqlite_only
+    def test_short_job_can_read_and_then_write_in_the_queues_file(self):
+        def handler(held):
+            with closing(sqlite3.connect(self.db, isolation_level=None)) as connection:
+                connection.execute("BEGIN")
+                connection.execute("SELECT * FROM orders").fetchall()
+                time.sleep(0.08)
+                connection.execute("INSERT INTO orders VALUES (1)")
+                connection.execute("COMMIT")
+
+        hurry_heartbeats(self)
+        self.enterContext(mock.patch.object(workers, "RENEWAL_SECONDS", 600))
+        self.enterContext(mock.patch.object(heartbeat.Heartbeat, "renew_if_due"))
+        add("job")
+        self.execute("CREATE TABLE orders (id INTEGER)")
+        self.assertEqual(self.work(handler, attempts=1), [])
+
+    @sqlite_only
+    @unittest.skipUnless(os.name == "posix", "it removes an open file")
+    def test_removed_database_is_not_created_again(self):
+        def handler(held):
+            for path in self.folder.iterdir():
+                path.unlink()
+            held.progress(1)
+            time.sleep(0.08)
+            self.calls.append(self.db.exists())
+
+        hurry_heartbeats(self)
+        self.enterContext(mock.patch.object(heartbeat, "FIRST_RENEWAL_SECONDS", 600))
+        add("job")
+        self.assertRaises(sqlite3.OperationalError, self.work, handler)
+        self.assertEqual(self.calls, [False])
 
 
 class ProgressTest(TaskTestCase):

@@ -265,7 +265,7 @@ class AttemptsTest(QueueTestCase):
         before = set(threading.enumerate())
 
         def fail_once_renewing(*_, **__):
-            self.wait_until(lambda: "leasekit-renewal" in {t.name for t in threading.enumerate()})
+            self.wait_until(lambda: len(set(threading.enumerate()) - before) == 1)
             raise sqlite3.DatabaseError("malformed")
 
         with mock.patch("leasekit.queue.worker.attempt.StagedFile", fail_once_renewing):
