@@ -63,6 +63,7 @@ class OverviewTest(TaskTestCase):
         )
         self.assertRegex(text, r"\A" + "\n".join(sections) + r"\Z")
 
+    @slow
     def test_terminal_omits_most_lost_workers(self):
         for number in range(20):
             store_worker(f"crashed:{number}")

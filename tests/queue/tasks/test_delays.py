@@ -21,6 +21,7 @@ from leasekit.tasks import Tasks
 from tests.queue.tasks.support import TaskTestCase
 from tests.support.commands import CommandTest
 from tests.support.heartbeats import store_worker
+from tests.support.slow import slow
 
 HOUR = 3600
 
@@ -49,6 +50,7 @@ class DelayTestCase(TaskTestCase):
 
 
 class JobDelayTest(DelayTestCase):
+    @slow
     def test_workers_that_cannot_take_the_job(self):
         store_worker("dead:1", tasks=["task"])
         name = self.define("task").add()
@@ -160,6 +162,7 @@ class ScheduleStatusTest(DelayTestCase):
         self.assertEqual((f"{often.next_at:%H:%M}", often.late_seconds), ("03:00", 0))
         self.assertRegex(often.last_run, "often/@.*T013000Z-scheduled")
 
+    @slow
     def test_schedule_without_a_worker_is_overdue_until_the_printed_command(self):
         self.define("-my task", every=HOUR, queue="night")
         self.tasks.work()
@@ -190,6 +193,7 @@ class ScheduleStatusTest(DelayTestCase):
             tasks.work()
             self.assertEqual(len(list_schedules()), count)
 
+    @slow
     def test_skipped_times_show_their_run_and_record_one_event(self):
         task = self.define("task", every=60)
         self.tasks.work()

@@ -137,6 +137,7 @@ class WorkerRowTest(TaskTestCase):
         self.assertEqual((list_workers(), self.states()), ([], ["open"]))
 
     @sqlite_only
+    @slow
     def test_short_job_can_read_and_then_write_in_the_queues_file(self):
         def handler(held):
             with closing(sqlite3.connect(self.db, isolation_level=None)) as connection:
@@ -155,6 +156,7 @@ class WorkerRowTest(TaskTestCase):
 
     @sqlite_only
     @unittest.skipUnless(os.name == "posix", "it removes an open file")
+    @slow
     def test_removed_database_is_not_created_again(self):
         def handler(held):
             for path in self.folder.iterdir():
