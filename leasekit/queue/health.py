@@ -184,9 +184,8 @@ class HealthCheck:
     def _describe_overdue(self, delays: Delays, max_age: timedelta) -> Iterator[Problem]:
         """Yield a problem for the overdue jobs of each cause."""
         totals, names = Counter[OverdueJobs](), dict[OverdueJobs, list[str]]()
-        for queue, task, lock, were_left, were_set_aside, count, name in self._read_overdue(
-            max_age
-        ):
+        for row in self._read_overdue(max_age):
+            queue, task, lock, were_left, were_set_aside, count, name = row
             held_lock = lock if lock and lock in delays.lock_holders else None
             totals[alike := OverdueJobs(queue, task, held_lock, were_left, were_set_aside)] += count
             names[alike] = [*names.get(alike, ()), name][:MAX_NAMES]

@@ -35,7 +35,7 @@ class OverviewTest(TaskTestCase):
         self.environment = {**os.environ, "COLUMNS": "80", "LINES": "60"}
         self.failed = self.define("send_welcome_email", action=fail, attempts=1).add("ada")
         self.define("resize", queue="images").add()
-        self.define("back_up", cron="0 3 1 1 *", queue="night")
+        self.define("back_up", cron="0 3 1 1 *", queue="nightly")
         self.tasks.work()
         export = self.define("export", lock="user/{key}")
         self.holder, self.waiting = export.add(7), export.add(7)
@@ -55,7 +55,7 @@ class OverviewTest(TaskTestCase):
             r"  other:1  live      seen \d+ s ago, started \d+ s ago, 4 slots, v1.2.3\n"
             r"  other:2  draining .*\n"
             r"workers of queue gone, for plain jobs\n  dead:1  lost      seen 3 min ago.*\n",
-            r"schedules\n  back_up in queue night\s+0 3 1 1 \* UTC, next in .*\n",
+            r"schedules\n  back_up in queue nightly\s+0 3 1 1 \* UTC, next in .*\n",
             rf"name .*\n{self.holder}\s+running .*\n  other:1 for 3 min\n"
             rf"{self.failed}\s+given up +1\n  RuntimeError: broken\n{self.waiting}\s+waiting +0\n",
             rf"needs attention\n1 due for longer than 10s:\s+'{self.waiting}';(?s:.*)"
@@ -112,12 +112,12 @@ class OverviewTest(TaskTestCase):
         lines = self.run_in_process("status", "--prometheus")[1].splitlines()
         samples = dict(line.rsplit(" ", 1) for line in lines if line[0] != "#")
         workers = {name: value for name, value in samples.items() if "leases_workers" in name}
-        counts = {"default": "1", "gone": "0", "images": "1", "night": "0"}
+        counts = {"default": "1", "gone": "0", "images": "1", "nightly": "0"}
         self.assertEqual(workers, {f'leases_workers{{queue="{q}"}}': n for q, n in counts.items()})
         for name, value in {
             'leases_task_jobs{queue="images",task="resize",state="done"}': "1",
             'leases_task_jobs{queue="default",task="export",state="given up"}': "0",
-            'leases_schedule_lateness_seconds{queue="night",task="back_up"}': "0.0",
+            'leases_schedule_lateness_seconds{queue="nightly",task="back_up"}': "0.0",
         }.items():
             self.assertEqual(samples[name], value)
         queues = re.findall(r'leases_jobs{queue="(\w+)"', " ".join(samples))

@@ -70,7 +70,7 @@ class AccessTest(PostgresQueueTestCase, TaskTestCase):
 
     def setUp(self):
         super().setUp()
-        self.define("hourly", every=3600, queue="night")
+        self.define("hourly", every=3600, queue="nightly")
         task = self.define("task", lock="shared")
         self.tasks.work()
         task.add(), task.add()

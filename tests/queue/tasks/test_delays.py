@@ -146,12 +146,12 @@ class ScheduleStatusTest(DelayTestCase):
         return list_schedules()[0]
 
     def test_expression_zone_and_next_time(self):
-        self.define("daily", cron="@daily", timezone="UTC", queue="night")
+        self.define("daily", cron="@daily", timezone="UTC", queue="nightly")
         self.define("often", every=5400)
         self.define("odd", every=7200.5)
         self.tasks.work()
         daily, odd, often = asyncio.run(coroutines.list_schedules())
-        self.assertEqual(daily[:4], ("daily", "night", "0 0 * * *", "UTC"))
+        self.assertEqual(daily[:4], ("daily", "nightly", "0 0 * * *", "UTC"))
         self.assertEqual(often[:4], ("often", "default", "every 1h30m", None))
         self.assertEqual(odd.expression, "every 7200500ms")
         self.assertEqual((f"{often.next_at:%H:%M}", often.last_run), ("01:30", None))
@@ -164,7 +164,7 @@ class ScheduleStatusTest(DelayTestCase):
 
     @slow
     def test_schedule_without_a_worker_is_overdue_until_the_printed_command(self):
-        self.define("-my task", every=HOUR, queue="night")
+        self.define("-my task", every=HOUR, queue="nightly")
         self.tasks.work()
         self.clock.sleep(HOUR)
         self.assertEqual(check_health(max_age=100), [])
@@ -173,8 +173,8 @@ class ScheduleStatusTest(DelayTestCase):
         self.assertEqual(check_health(queue="default", max_age=100), [])
         for selection in ["job"], ["--prefix", "other/"]:
             self.assertEqual(self.leases("status", "--check", "--max-age", "1", *selection)[0], 0)
-        self.assert_cause("schedule", "no worker", "serves queue 'night'")
-        store_worker(queues=["night"], tasks=["renamed"])
+        self.assert_cause("schedule", "no worker", "serves queue 'nightly'")
+        store_worker(queues=["nightly"], tasks=["renamed"])
         problem = self.assert_cause("schedule", "unknown task", "knows task '-my task'")
         _, *command = shlex.split(problem.message.split("`")[1])
         self.assertEqual(self.leases(*command[:-1])[0], 2)  # in the default queue
