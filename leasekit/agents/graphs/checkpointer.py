@@ -12,7 +12,7 @@ from functools import cache, wraps
 from typing import Any, Final
 
 from leasekit.agents.graphs.access import FencedAccess
-from leasekit.agents.graphs.progress import Progress
+from leasekit.agents.graphs.progress import SavedProgress
 from leasekit.agents.graphs.turn_progress import TurnProgress
 from leasekit.agents.langgraph_internals import drop_failed_result, name_thread, superstep_of
 from leasekit.records.steps.stored_format import SavedTask
@@ -32,7 +32,7 @@ class _Checkpointer:
 
     def __init__(self, access: FencedAccess, turn: TurnProgress | None) -> None:
         self._access, self._turn = access, turn
-        self._leases_progress = Progress()  # `leasekit.agents.langgraph_internals` reads it
+        self._leases_progress = SavedProgress()  # `leasekit.agents.langgraph_internals` reads it
         self._saver = access.saver.original
         self.serde = self._saver.serde
         self.loop = getattr(self._saver, "loop", None)

@@ -6,7 +6,7 @@ from typing import Any
 from leasekit.agents.langgraph_internals import has_finished, list_skippable_tasks, list_starts
 
 
-class Progress:
+class SavedProgress:
     """Any thread can use it."""
 
     def __init__(self) -> None:

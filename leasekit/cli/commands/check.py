@@ -8,7 +8,7 @@ from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import configure_output
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.recovery.integrity import Problem, check_database
+from leasekit.cli.recovery.integrity import CheckFinding, check_database
 from leasekit.util.shell import format_command, quote
 from leasekit.util.text import escape_unprintable
 from leases import describe_shared_mount
@@ -83,7 +83,7 @@ def check(argv: Sequence[str]) -> int:
     return 0
 
 
-def _print_problems(label: str, problems: Sequence[Problem]) -> None:
+def _print_problems(label: str, problems: Sequence[CheckFinding]) -> None:
     for problem in problems:
         print(f"{label}: {problem.summary}")
         for example in problem.examples:

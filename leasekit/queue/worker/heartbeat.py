@@ -47,7 +47,7 @@ class DescribedWorker(Protocol):
         """Return whether the worker will claim no more jobs."""
 
 
-class Heartbeat:
+class WorkerHeartbeat:
     """Serves one run of a worker, which keeps its attempts in the list `running`.
 
     Attributes:

@@ -33,7 +33,7 @@ from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.data_loss import DataLossWatch
 from leasekit.queue.worker.exits import HandlerExit
 from leasekit.queue.worker.faults import FaultWatch
-from leasekit.queue.worker.heartbeat import Heartbeat
+from leasekit.queue.worker.heartbeat import WorkerHeartbeat
 from leasekit.queue.worker.polling import Poller
 from leasekit.queue.worker.reporting import (
     Reporter,
@@ -162,7 +162,7 @@ class Worker:
     def _open(self) -> None:
         """Create what `close` ends, so that the worker can run, or run again."""
         settings = self.settings
-        self._heartbeat = Heartbeat(self, self._running)
+        self._heartbeat = WorkerHeartbeat(self, self._running)
         self.scheduler = RenewalScheduler(
             settings.backend, settings.ttl_ms, self.outage, self._heartbeat
         )

@@ -229,7 +229,8 @@ class FourthVersionPrivilegeTest(FifthVersionPrivilegeTest):
             WHERE relrowsecurity AND relnamespace = current_schema()::regnamespace ORDER BY 1
         """
         self.assertEqual(
-            self.query(secured), [("leases_lock",), ("leases_queue",), ("leases_schedule",)]
+            self.query(secured),
+            [("leases_lock",), ("leases_queue",), ("leases_schedule",), ("leases_worker",)],
         )
 
     def test_rows_that_a_policy_hides_from_the_owner_are_converted(self) -> None:

@@ -105,6 +105,8 @@ class WorkerRowTest(TaskTestCase):
     def test_worker_that_an_error_has_ended_is_lost_for_a_day(self):
         hurry_heartbeats(self)
         add("job")
+        # The renewal thread could otherwise find it draining.
+        self.enterContext(mock.patch.object(heartbeat.WorkerHeartbeat, "step", return_value=600))
         with mock.patch("leasekit.queue.worker.attempt.Attempt.start", side_effect=OSError):
             self.assertRaises(OSError, self.work, succeed)
         for seconds, states in (25, ["live"]), (10, ["lost"]), (DAY - 60, ["lost"]), (60, []):
@@ -149,7 +151,7 @@ class WorkerRowTest(TaskTestCase):
 
         hurry_heartbeats(self)
         self.enterContext(mock.patch.object(workers, "RENEWAL_SECONDS", 600))
-        self.enterContext(mock.patch.object(heartbeat.Heartbeat, "renew_if_due"))
+        self.enterContext(mock.patch.object(heartbeat.WorkerHeartbeat, "renew_if_due"))
         add("job")
         self.execute("CREATE TABLE orders (id INTEGER)")
         self.assertEqual(self.work(handler, attempts=1), [])
