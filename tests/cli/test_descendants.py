@@ -146,7 +146,8 @@ class StoppedGroupTest(StepTestCase):
 
     def test_step_that_outlasts_sigterm_is_killed_with_its_later_steps(self):
         later_step = f'timeout 100 sh -c "{SLEEP}"'.replace("$$", r"\$\$")
-        step = f"trap : TERM; echo $$ >> begun; sleep 100; {later_step}; :"
+        # `timeout` repeats the signal, which must not end the later step as it starts.
+        step = f"trap : TERM; echo $$ >> begun; sleep 100; trap '' TERM; {later_step}; :"
         process = self.start_job(f"{STEP}; :", step, program=patched_leases(SHORT_GRACE))
         process.terminate()
         self.assertEqual(self.assert_ends(process, 143, steps_left=0).count("SIGKILL"), 1)
