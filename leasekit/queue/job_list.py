@@ -18,6 +18,7 @@ from leasekit.queue.details import decode_stored
 from leasekit.queue.job_status import (
     JOB_STATES,
     OPEN_STATES,
+    WAITING_STATES,
     Job,
     StatusRow,
     complete_job,
@@ -97,7 +98,7 @@ def _read_page(
     if tried := [row.name for row in rows if row.epoch and row.state not in ("done", "running")]:
         template, parameters = with_list(sql.LIST_OPEN_INTENTS_IN, tried)
         effects = group_intents(backend.read((f"{template} ORDER BY step", parameters)).results[0])
-    if any(row.lock and row.state in OPEN_STATES for row in rows):
+    if any(row.lock and row.state in WAITING_STATES for row in rows):
         lock_holders = read_lock_holders(backend)
     jobs = [row.to_job(now, effects) for row in rows]
     for job, (payload, *_) in zip(jobs, found, strict=True):
@@ -110,10 +111,9 @@ def _search(backend: Backend, filters: Mapping[str, str], bounds: Mapping[str, i
 
     def read(order: str, candidates: str, parameters: Parameters) -> Snapshot:
         conditions = " AND ".join([candidates, *(report_sql.PAGE_FILTERS[key] for key in filters)])
-        template = report_sql.LIST_PAGE.replace("{conditions}", conditions)
-        return backend.read(
-            (template.replace("{order}", order), {**filters, **bounds, **parameters})
-        )
+        template = sql.fill_in(report_sql.LIST_PAGE, "conditions", conditions)
+        template = sql.fill_in(template, "order", order)
+        return backend.read((template, {**filters, **bounds, **parameters}))
 
     if filters:
         recent = read("number", report_sql.IS_AMONG_RECENT, {})

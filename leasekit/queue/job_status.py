@@ -15,7 +15,8 @@ lazy from leasekit.queue.details import Details
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 JOB_STATES: Final = (*(state for state in STATES if state != "held"), "unknown")
 LEASED_STATES: Final = "running", "held"
-OPEN_STATES: Final = "running", "waiting", "free again"
+WAITING_STATES: Final = "waiting", "free again"
+OPEN_STATES: Final = "running", *WAITING_STATES
 
 
 class _UnknownEffectFields(NamedTuple):
@@ -171,10 +172,8 @@ class StatusRow(NamedTuple):
             job.task, job.lock, job.parent = self.task, self.lock, self.parent
         if self.started_at or self.finished_at:  # most jobs of a long list have only waited
             job.started_at, job.finished_at = map(to_datetime, (self.started_at, self.finished_at))
-            job.progress, job.error_type = (
-                parse_progress(self.progress, self.epoch),
-                self.error_type,
-            )
+            job.progress = parse_progress(self.progress, self.epoch)
+            job.error_type = self.error_type
         if self.name in effects and not is_held:
             job.effects = tuple(effects[self.name])
         return job
@@ -208,5 +207,5 @@ def read_lock_holders(backend: Backend) -> dict[str, Job]:
 def complete_job(job: Job, payload: Any, lock_holders: Mapping[str, Job]) -> None:
     """Set the attributes that a job has only in `list_jobs`, or if its name was given."""
     job.arguments = {} if job.task and payload is None else payload
-    if job.lock and job.state in ("waiting", "free again"):
+    if job.lock and job.state in WAITING_STATES:
         job.lock_holder = lock_holders.get(job.lock)

@@ -68,7 +68,7 @@ def _list_names(noun: str, names: Sequence[str]) -> str:
 
 def _describe_worker(worker: WorkerStatus, now: datetime) -> str:
     slots = "1 slot" if worker.slots == 1 else f"{worker.slots} slots"
-    seen, age = format_interval(worker.seen_at, now), format_interval(worker.started_at, now)
+    seen, age = _format_interval(worker.seen_at, now), _format_interval(worker.started_at, now)
     return escape_unprintable(f"seen {seen} ago, started {age} ago, {slots}, v{worker.version}")
 
 
@@ -82,9 +82,9 @@ def format_schedules(
     for name, schedule in zip(names, schedules, strict=True):
         expression = " ".join(filter(None, (schedule.expression, schedule.timezone)))
         if schedule.next_at < now:
-            when = f"was due {format_interval(schedule.next_at, now)} ago"
+            when = f"was due {_format_interval(schedule.next_at, now)} ago"
         else:
-            when = f"next in {format_interval(now, schedule.next_at)}"
+            when = f"next in {_format_interval(now, schedule.next_at)}"
         text = escape_unprintable(f"{expression}, {when}, at {format_time(schedule.next_at)}")
         yield from format_row(f"  {pad(name, name_width)}", text, abbreviate=abbreviate)
         if schedule.skipped_at and schedule.skipped_by:
@@ -93,7 +93,7 @@ def format_schedules(
             yield from format_row(skip, run, " ", abbreviate=abbreviate)
 
 
-def format_interval(start: datetime, end: datetime) -> str:
+def _format_interval(start: datetime, end: datetime) -> str:
     """Return the time between two others, which can come from snapshots in either order."""
     return format_duration(max(0, (end - start).total_seconds()))
 

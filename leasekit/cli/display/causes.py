@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from leasekit.errors import CONFLICT_PREFIX, DEPARTURE_PREFIX
-from leasekit.queue.job_status import Job, UnknownEffect
+from leasekit.queue.job_status import WAITING_STATES, Job, UnknownEffect
 from leasekit.queue.status import Report
 from leasekit.util.shell import format_command, quote
 lazy from leasekit.records.jobs.values import REPR_SEPARATOR
@@ -81,7 +81,7 @@ def find_causes(report: Report) -> tuple[list[Cause], int]:
 
 def list_causes(report: Report, job: Job) -> Iterator[tuple[CauseKey, str]]:
     """Yield the key and the reason of each of a job's causes. Each open intent is one."""
-    state = RETRYING if job.state in ("waiting", "free again") else job.state
+    state = RETRYING if job.state in WAITING_STATES else job.state
     for effect in job.effects:
         failure = f"failed with {effect.error}" if effect.error else "did not return"
         reason = f"step {effect.step!r} {failure}"

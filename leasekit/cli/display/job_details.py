@@ -14,7 +14,7 @@ from leasekit.cli.display.causes import (
 from leasekit.cli.display.columns import format_duration, screen_size, shorten, width_of
 from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.queue.details import Details, StepStatus
-from leasekit.queue.job_status import Job
+from leasekit.queue.job_status import LEASED_STATES, Job
 from leasekit.records.events.reader import Event
 from leasekit.util.shell import format_command
 from leasekit.util.text import escape_unprintable
@@ -99,7 +99,7 @@ def _describe_state(job: Job) -> str:
     parts = [job.state]
     if job.queue is not None:
         parts.append("1 attempt" if job.attempts == 1 else f"{job.attempts} attempts")
-    if job.state in ("running", "held"):
+    if job.state in LEASED_STATES:
         parts.append(f"the lease of {job.owner} expires in {format_duration(job.seconds)}")
     elif job.state == "free again" and job.owner:
         parts.append(f"the lease of {job.owner} has expired")
@@ -167,7 +167,7 @@ def _list_repairs(
     job: Job, details: Details, db: str | None
 ) -> Iterator[tuple[str, list[tuple[str, str]]]]:
     """Yield a heading and its suggestions for each thing that an operator can do now."""
-    if job.state in ("done", "running", "held"):
+    if job.state in ("done", *LEASED_STATES):
         return
     can_retry = job.state in ("given up", "cancelled") and not job.effects
     skipped = next((step for step in details.steps if step.skipped), None)

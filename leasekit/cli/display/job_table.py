@@ -15,7 +15,7 @@ from leasekit.cli.display.columns import (
     shorten,
     width_of,
 )
-from leasekit.queue.job_status import LEASED_STATES, StatusRow
+from leasekit.queue.job_status import LEASED_STATES, WAITING_STATES, StatusRow
 from leasekit.queue.status import Report
 from leasekit.records.jobs.progress import parse_progress
 from leasekit.records.schema import DEFAULT_QUEUE
@@ -90,7 +90,7 @@ def _to_cells(row: StatusRow, now: int) -> Cells:
     attempts = "" if row.queue is None and row.state in ("held", "unknown") else row.attempts
     fixed = _format_fixed(row.state, attempts, row.seconds_left(now))
     detail = _describe_work(row, now) if row.state in LEASED_STATES else row.reason
-    if row.state in ("waiting", "free again") and row.worker:
+    if row.state in WAITING_STATES and row.worker:
         detail = f"the lease of {row.worker} has expired"
     return escape_unprintable(row.name), row.queue or "", fixed, escape_unprintable(detail or "")
 
