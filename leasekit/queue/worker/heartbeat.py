@@ -9,6 +9,7 @@ between its renewals, and stores the progress.
 
 import math
 import os
+import sqlite3
 import time
 from collections.abc import Callable
 from functools import partial
@@ -19,6 +20,7 @@ from leasekit.backends.base import Parameters, Session, worker_id
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import is_transient
+from leasekit.backends.sqlite.backend import SQLiteSession
 from leasekit.backends.sqlite.own_lock import find_own_lock
 from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.reporting import Reporter
@@ -26,7 +28,7 @@ from leasekit.queue.worker.settings import WorkerSettings
 from leasekit.records import workers
 from leasekit.records.jobs.progress import Progress, to_parameters
 from leasekit.records.jobs.sql import SET_PROGRESS
-from leases import __version__, raise_if_interrupt
+from leases import __version__, raise_if_interrupt, result_code
 
 FIRST_RENEWAL_SECONDS: Final = 1.0  # a worker that ends sooner has no row
 RETRY_SECONDS: Final = 1.0  # after a write has failed
@@ -34,6 +36,10 @@ CLEANUP_SECONDS: Final = 3600.0  # between two removals of the expired rows
 CHECK_SECONDS: Final = 0.5  # between the renewal thread's looks at the progress and at the row
 # These writes need not survive a crash, so they wait for no disk, no standby and hardly any lock.
 SERVER_SETTINGS: Final = "SET LOCAL synchronous_commit = off; SET LOCAL lock_timeout = '50ms';"
+# A longer wait for SQLite's lock would hide it from the claim or the renewal that comes next, and
+# the worker would take over a job whose holder could not renew. So a write tries briefly and often.
+FILE_LOCK_SECONDS: Final = 0.02
+LOCKED_RETRY_SECONDS: Final = 0.005
 
 
 class DescribedWorker(Protocol):
@@ -71,14 +77,19 @@ class WorkerHeartbeat:
 
     def renew_if_due(self, session: Session) -> None:
         """Renew the row through a session that has just reached the database."""
-        if time.monotonic() >= self._renew_at:
-            self._try(partial(self._renew, session))
+        now = time.monotonic()
+        if now >= self._renew_at and (retry_seconds := self._try(partial(self._renew, session))):
+            self._renew_at = now + retry_seconds
 
     def close(self, session: Session) -> None:
         """Remove the row unless the worker or its database has failed. Renewal must have ended."""
         is_clean = not (self.has_failed or self._worker.outage.is_in_outage())
         if self._may_have_row and is_clean and os.getpid() == self._pid:
-            self._try(partial(_write, session, workers.REMOVE, {"token": self._token}))
+            # This is the only try, so it waits for SQLite's lock as long as other calls do.
+            write = (
+                partial(_write, session) if session.backend.is_server else session.write_unsynced
+            )
+            self._try(partial(write, workers.REMOVE, {"token": self._token}))
 
     # ---- On the renewal thread, as its `SideWork`
 
@@ -89,8 +100,8 @@ class WorkerHeartbeat:
     def step(self, session: LazySession) -> float:
         """Make one write at most. Return the seconds until the next call."""
         self._writes = self._writes or self._list_writes()
-        if self._writes and not self._try(partial(self._write_next, session)):
-            return RETRY_SECONDS
+        if self._writes and (retry_seconds := self._try(partial(self._write_next, session))):
+            return retry_seconds
         return 0.0 if self._writes else CHECK_SECONDS
 
     def _list_writes(self) -> list[Callable[[Session], None]]:
@@ -145,16 +156,18 @@ class WorkerHeartbeat:
             "is_draining": int(is_leaving),
             "age_ms": round((now - self._started_at) * 1000),
         }
-        self._renew_at = now + RETRY_SECONDS
-        self._may_have_row, self._was_leaving = True, is_leaving
+        self._may_have_row = True
         _write(session, workers.RENEW, parameters)
-        self._renew_at = now + workers.RENEWAL_SECONDS
+        self._renew_at, self._was_leaving = now + workers.RENEWAL_SECONDS, is_leaving
         if now >= self._clean_up_at:
             self._clean_up_at = now + CLEANUP_SECONDS
             _write(session, workers.REMOVE_EXPIRED, {})
 
-    def _try(self, write: Callable[[], object]) -> bool:
-        """Return whether a call has succeeded. Report the first error that is no outage."""
+    def _try(self, write: Callable[[], object]) -> float:
+        """Return 0 after a success, or else the seconds until the next try.
+
+        Report the first error that is no outage.
+        """
         try:
             write()
         except Exception as error:
@@ -164,10 +177,13 @@ class WorkerHeartbeat:
                 self._worker.reporter.warning(
                     f"`leases status` may not show this worker or its progress: {error}"
                 )
-            return False
-        return True
+            is_locked = result_code(error) == sqlite3.SQLITE_BUSY
+            return LOCKED_RETRY_SECONDS if is_locked else RETRY_SECONDS
+        return 0.0
 
 
 def _write(session: Session, template: str, parameters: Parameters) -> None:
-    prefix = SERVER_SETTINGS if session.backend.is_server else ""
-    session.write_unsynced(prefix + template, parameters)
+    if isinstance(session, SQLiteSession):
+        session.write_within(FILE_LOCK_SECONDS, template, parameters)
+    else:
+        session.write_unsynced(SERVER_SETTINGS + template, parameters)

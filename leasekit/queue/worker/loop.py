@@ -500,9 +500,11 @@ class Worker:
         admission = ADMIT_ALL
         for attempt in self._running:
             admission = admission.beside(attempt.claimed, attempt.rules.max_attempts)
-        grace_ms = self.outage.lease_grace_ms()
+        if grace_ms := self.outage.lease_grace_ms():  # the outage can last while this call waits
+            grace_ms += round(1000 * self.settings.busy_timeout_seconds)
+        waited_ms = round(1000 * (time.monotonic() - self._poller.turn_started_at))  # as in a chore
         return ClaimRequest(
-            self._claim, slots, queues, grace_ms, own, admission, self.settings.selection
+            self._claim, slots, queues, grace_ms, own, admission, self.settings.selection, waited_ms
         )
 
     def _next_endings(self, store: JobStore, max_count: int) -> list[Ending]:

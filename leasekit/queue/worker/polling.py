@@ -19,19 +19,22 @@ class Poller:
 
     The turns themselves keep their pace, so this does not delay the response to a stop signal. An
     announcement of a job starts the next turn early.
+
+    Attributes:
+        turn_started_at: When the current turn began, by `time.monotonic`.
     """
 
     def __init__(self, *, is_server: bool) -> None:
         self._is_server = is_server
         self._idle_after_seconds = IDLE_AFTER_SECONDS if is_server else math.inf
         self._state: QueueState | None = None
-        self._active_at = self._polled_at = time.monotonic()
+        self.turn_started_at = self._active_at = self._polled_at = time.monotonic()
         self._is_announced = False
         self._alarm_count = 0  # since the last claim, or the last turn without an announcement
 
     def start_turn(self) -> None:
         """Discard the latest answer, if it is time for another poll."""
-        now = time.monotonic()
+        now = self.turn_started_at = time.monotonic()
         is_idle = now - self._active_at >= self._idle_after_seconds
         if self._is_announced:
             # On a server, a claim that finds nothing costs little more than a poll.

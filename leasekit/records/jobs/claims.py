@@ -91,6 +91,7 @@ class ClaimRequest(NamedTuple):
     excluded: Container[str] = ()
     admission: Admission = ADMIT_ALL
     selection: Selection = PLAIN_JOBS
+    waited_ms: int = 0  # how long the caller's calls just before this one may have waited for locks
 
     def max_attempts(self, job: JobRecord) -> int:
         """Return the number of attempts that a job gets."""

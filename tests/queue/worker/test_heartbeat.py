@@ -261,7 +261,7 @@ class ProgressTest(TaskTestCase):
         with self.assertNoLogs("leasekit", "WARNING"):
             self.assertEqual(self.work(handler, attempts=1), [])
 
-    def test_write_that_an_outage_has_prevented_is_repeated(self):
+    def test_write_that_a_lock_has_prevented_is_repeated_at_once(self):
         def write(session, template, parameters, write=heartbeat._write):
             with suppress(IndexError):
                 if "progress" in parameters:
@@ -273,7 +273,7 @@ class ProgressTest(TaskTestCase):
         errors = [sqlite3.OperationalError("database is locked")]
         errors[0].sqlite_errorcode = sqlite3.SQLITE_BUSY
         with (
-            mock.patch.object(heartbeat, "_write", write),
+            mock.patch.multiple(heartbeat, _write=write, RETRY_SECONDS=600),
             self.assertNoLogs("leasekit", "WARNING"),
         ):
             self.work(lambda held: held.progress(1) or self.wait_until(self.progress), attempts=1)
