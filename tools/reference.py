@@ -24,6 +24,7 @@ PAGES = {
     "tasks.md": ["leasekit.tasks"],
     "coroutines.md": ["leasekit.coroutines"],
     "sql.md": ["leasekit.sql", "leasekit.sql.coroutines"],
+    "django.md": ["leasekit.django", "leasekit.django.testing", "leasekit.django.backend"],
     "agents.md": ["leasekit.agents"],
     "langgraph.md": ["leasekit.langgraph"],
     "testing.md": ["leasekit.testing"],

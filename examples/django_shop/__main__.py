@@ -11,10 +11,13 @@ import django
 from django.core.management import call_command
 from django.db import transaction
 
-os.environ["DJANGO_SETTINGS_MODULE"] = f"{__package__}.project.settings"
+from leasekit.django import tasks
+
+os.environ["DJANGO_SETTINGS_MODULE"] = f"{__package__}.settings"
 django.setup()
 
-from .models import Invoice, place_order, tasks  # noqa: E402  # needs setup
+from .models import Invoice  # noqa: E402  # needs setup
+from .tasks import place_order  # noqa: E402
 
 call_command("migrate", fake_initial=True, verbosity=0)  # keeps any tables that exist
 

@@ -4,6 +4,7 @@ import argparse
 import re
 from argparse import ArgumentTypeError
 from collections.abc import Sequence
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -28,6 +29,9 @@ UNIT_MILLISECONDS: Final = {
 }
 NUMBER: Final = r"[0-9]{1,9}(?:\.[0-9]{1,9})?|\.[0-9]{1,9}"
 TERM: Final = rf"({NUMBER})\s*([A-Za-z]+)\s*"
+
+# The value of --tasks for a call that needs one and has none. `manage.py leases` sets it.
+default_tasks: Final[ContextVar[str | None]] = ContextVar("default_tasks", default=None)
 
 
 def parse_duration(text: str) -> float:

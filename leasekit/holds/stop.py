@@ -54,6 +54,8 @@ class StopRecord:
         reason: Why the work was first cancelled: `LeaseLost`, `TimeoutError`, or another error,
             such as the one that prevented renewal.
         is_interrupted: Whether a stopping worker has set `lost`. It still renews the leases.
+        must_run_once: Whether a job's code has started and expects no second attempt, as a task of
+            `django.tasks` does. A stopping worker lets it finish, and an outage fails it.
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
@@ -70,7 +72,7 @@ class StopRecord:
         self.failure: Exception | None = None
         self.unfinished: Exception | None = None
         self.requested_verdict: Verdict | None = None
-        self.is_interrupted = self.is_database_unavailable = False
+        self.is_interrupted = self.must_run_once = self.is_database_unavailable = False
         self._failure_lock = threading.Lock()
 
     # ---- Noting a cause

@@ -17,10 +17,9 @@ attempts, limit and hook do not apply. `reset` empties a database that several t
 """
 
 import os
-import tempfile
 import warnings
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from inspect import iscoroutinefunction
 from typing import Any
@@ -37,7 +36,7 @@ from leasekit.queue.worker.dispatch import is_task
 from leasekit.records.jobs.store import JobStore
 from leasekit.testing.exploration import WARNINGS, Summary, Violation, explore_subject
 from leasekit.testing.replay import check_retry
-from leasekit.testing.schedule import Subject, private_database
+from leasekit.testing.schedule import Subject, temporary_database
 from leasekit.testing.single_attempt import attempt_settings, run_attempt
 from leasekit.testing.states import read_files
 from leasekit.testing.tracing import UserCode
@@ -87,7 +86,7 @@ def run_job(
     check_function("handler", handler)
     with ExitStack() as cleanup:
         if db is None:
-            db = cleanup.enter_context(_temporary_database())
+            db = cleanup.enter_context(temporary_database())
         settings = attempt_settings(output, db)
         _add_unless_queued(name, payload, db)
         if error := run_attempt(_to_handler(handler), name, settings).error:
@@ -130,7 +129,7 @@ def check_replay(
     then = handler if then is None else then
     check_function("handler", handler)
     check_function("then", then)
-    with _temporary_database() as db:
+    with temporary_database() as db:
         add(name, payload=payload, db=db)
         check_retry(_to_handler(handler), _to_handler(then), name, db)
 
@@ -138,15 +137,6 @@ def check_replay(
 def _to_handler(handler: Any) -> Any:
     """Return a handler as it is, or the one for a task, whose arguments are then the payload."""
     return new_handler(handler._definition) if is_task(handler) else handler
-
-
-@contextmanager
-def _temporary_database() -> Iterator[str]:
-    """Yield a path, which `LEASES_DB` also names during the block."""
-    with tempfile.TemporaryDirectory(prefix="leases-job-", ignore_cleanup_errors=True) as directory:
-        db = os.path.abspath(os.path.join(directory, "jobs.db"))
-        with private_database(db):
-            yield db
 
 
 def _add_unless_queued(name: str, payload: object, db: DatabaseArgument) -> None:

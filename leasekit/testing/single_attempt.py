@@ -63,7 +63,7 @@ def run_attempt(
     max_wait_seconds: float = math.inf,  # of the replay rule
 ) -> AttemptResult:
     """Claim the job `name`, even if it is not due, and run `handler` as `work` does."""
-    errors = _ErrorCollector()
+    errors = ErrorCollector()
     worker = _SingleAttemptWorker(name, settings, errors)
 
     def call(held: Held) -> object:
@@ -89,7 +89,7 @@ def run_attempt(
     return AttemptResult(worker.has_claimed, errors.first)
 
 
-class _ErrorCollector(Reporter):
+class ErrorCollector(Reporter):
     """A `Reporter` that logs no event, and keeps the first reason why the attempt failed."""
 
     def __init__(self) -> None:
@@ -105,6 +105,7 @@ class _ErrorCollector(Reporter):
             raise
 
     def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
+        """Keep the reason of an attempt that has failed without such an exception."""
         if self.first is None and event.kind not in ("started", "taken_over", "succeeded"):
             # The message would promise a retry, and count the unlimited attempts.
             failure = RuntimeError(f"{event.name!r} did not succeed: {event.detail}")
@@ -114,7 +115,7 @@ class _ErrorCollector(Reporter):
 class _SingleAttemptWorker(Worker):
     """A worker that claims one job by its name, and leaves all others in the queue."""
 
-    def __init__(self, name: str, settings: WorkerSettings, reporter: _ErrorCollector) -> None:
+    def __init__(self, name: str, settings: WorkerSettings, reporter: ErrorCollector) -> None:
         super().__init__(settings, reporter)
         self.retry = RetryPolicy(0, busy_timeout_seconds=BUSY_TIMEOUT_SECONDS)  # not for an hour
         self.has_claimed = False

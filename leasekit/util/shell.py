@@ -4,6 +4,7 @@ import os
 import re
 import sys
 from collections.abc import Sequence
+from contextvars import ContextVar
 from typing import Final
 
 PLAIN_WORD: Final = r"[\w@%+:,./-][\w@%+=:,./-]*"  # zsh expands a leading =
@@ -14,6 +15,9 @@ PRINTF_SPECIALS: Final = "\\%'!"
 # `$(...)` drops trailing newlines, and dash lacks $'\n'. The default IFS ends with one.
 NEWLINE: Final = '"${IFS#??}"'
 
+# The words before the subcommand. `manage.py leases` has others.
+program: Final[ContextVar[tuple[str, ...]]] = ContextVar("program", default=("leases",))
+
 
 def format_command(
     subcommand: str, arguments: Sequence[str] = (), *options: str, db: str | None
@@ -23,7 +27,7 @@ def format_command(
     words = [*arguments, *options]
     if any(argument.startswith("-") for argument in arguments):
         words = [*options, "--", *arguments]
-    return " ".join(map(quote, ["leases", subcommand, *words]))
+    return " ".join(map(quote, [*program.get(), subcommand, *words]))
 
 
 def quote(word: str) -> str:

@@ -40,7 +40,7 @@ class DocumentedNamesTest(unittest.TestCase):
                 try:
                     pkgutil.resolve_name(name)
                 except ModuleNotFoundError as error:
-                    self.assertIn(error.name, ("psycopg", "langgraph"))
+                    self.assertIn(error.name, ("psycopg", "langgraph", "asgiref"))
 
 
 class PublicApiTest(QueueTestCase):

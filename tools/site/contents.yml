@@ -45,6 +45,7 @@ subtrees:
       - file: docs/reference/tasks
       - file: docs/reference/coroutines
       - file: docs/reference/sql
+      - file: docs/reference/django
       - file: docs/reference/agents
       - file: docs/reference/langgraph
       - file: docs/reference/testing

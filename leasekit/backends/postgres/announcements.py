@@ -22,7 +22,7 @@ SELECT set_config('tcp_user_timeout', '30s', false) WHERE current_setting('tcp_u
 """
 
 
-def _channel(schema: str, queue: str) -> str:
+def channel_of(schema: str, queue: str) -> str:
     """Return a name that needs no quotes. A collision only causes an extra poll."""
     return f"leases_{zlib.crc32(f'{schema}/{queue}'.encode()):08x}"
 
@@ -31,7 +31,7 @@ def send(manager: ConnectionManager, queue: str) -> None:
     """Implement `Session.announce`."""
     try:
         with suppress(psycopg.Error):
-            manager.execute_alone(NOTIFY.format(_channel(manager.schema, queue)))
+            manager.execute_alone(NOTIFY.format(channel_of(manager.schema, queue)))
     finally:
         manager.rollback()
 
@@ -45,7 +45,7 @@ def wait_for_job(manager: ConnectionManager, queues: Sequence[str], wait: Wait) 
                 if not connection.notifications:
                     wait(connection.fileno())
                 return connection.take_notifications()
-            listens = [f"LISTEN {_channel(manager.schema, queue)}" for queue in ("", *queues)]
+            listens = [f"LISTEN {channel_of(manager.schema, queue)}" for queue in ("", *queues)]
             connection.may_listen = False  # so that an error is not repeated in each turn
             manager.execute_alone("; ".join([LIMIT_BLOCKING, *listens]))
             connection.is_listening = connection.may_listen = True

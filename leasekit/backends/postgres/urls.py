@@ -86,7 +86,7 @@ def names_schema(conninfo: str) -> bool:
 def parse_schema(search_path: str) -> str:
     """Return the only schema in a search path, or raise ValueError."""
     if not (match := IDENTIFIER.fullmatch(search_path)):
-        raise ValueError("the URL must name exactly one schema: ?options=-csearch_path%3DNAME")
+        raise ValueError("the URL must name a schema: ?options=-csearch_path%3DNAME")
     if match["quoted"]:
         return match["quoted"].replace('""', '"')
     return match["unquoted"].encode().lower().decode()  # the server folds only ASCII letters

@@ -8,6 +8,7 @@ from typing import Final
 from leasekit.cli.display.messages import print_message
 from leasekit.cli.display.verbose import logging_events
 from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
+from leasekit.cli.options import default_tasks
 from leasekit.cli.process.attempt_logs import log_dir_error, prepare_directory
 from leasekit.cli.process.child import watchdog
 from leasekit.cli.process.command_executor import CommandExecutor
@@ -211,7 +212,7 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
     options = WorkOptions()
     parse_command(parser, argv, options, "")
     if options.tasks is None and not options.command:
-        parser.error("expected a COMMAND, or --tasks")
+        options.tasks = default_tasks.get() or parser.error("expected a COMMAND, or --tasks")
     for_commands = options.output, options.log_dir, options.attempts, options.limit
     if options.tasks is not None and (options.command or any(x is not None for x in for_commands)):
         parser.error(

@@ -30,6 +30,9 @@ class Definition(NamedTuple):
     timetable: Timetable | None
     on_give_up: str | None  # the name of a task
     keep_seconds: float
+    # The worker calls it once it has recorded that a job is done, given up or unknown. It takes the
+    # job's name and any exception of its last attempt.
+    on_end: Callable[[str, BaseException | None], None] | None = None
 
     def new_options(self, arguments: Mapping[str, object], origin: str | None) -> JobOptions:
         """Return those of a job. Raise TypeError or ValueError if it cannot be stored."""
@@ -68,24 +71,30 @@ class Catalog:
 
     Attributes:
         tasks: The definitions by name. Each change replaces the mapping, which a worker notices.
+        other_queues: Those that can get jobs although no definition names them.
     """
 
     def __init__(self) -> None:
         self.tasks: Mapping[str, Definition] = {}
+        self.other_queues = set[str]()
         self._lock = threading.RLock()
 
-    def add(self, new: Definition) -> None:
-        """Register a task. Raise ValueError if another has its name."""
+    def list_queues(self) -> list[str]:
+        """Return the queues that a worker serves by default. A name can appear more than once."""
+        return [task.queue for task in self.tasks.values()] + sorted(self.other_queues)
+
+    def add(self, new: Definition, *, replaces: bool = False) -> None:
+        """Register a task. Raise ValueError if another has its name, unless it `replaces` that."""
         with self._lock:
             old = self.tasks.get(new.name)
-            if old and not _is_redefinition(old.function, new.function):
+            if old and not (replaces or is_redefinition(old.function, new.function)):
                 raise ValueError(
                     f"there is already a task named {new.name!r}; pass another as name="
                 )
             self.tasks = {**self.tasks, new.name: new}
 
 
-def _is_redefinition(old: Callable[..., Any], new: Callable[..., Any]) -> bool:
+def is_redefinition(old: Callable[..., Any], new: Callable[..., Any]) -> bool:
     """Return whether a module has compiled the same top-level `def` again, as a notebook does.
 
     The functions of a factory or a loop share their code, and stacked decorators their function.

@@ -2,12 +2,13 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta, tzinfo
+from functools import update_wrapper
 from typing import Any, Final, overload
 
 from leasekit.queue.tasks.arguments import TaskSignature
 from leasekit.queue.tasks.database import CurrentDatabase, DatabaseSource
 from leasekit.queue.tasks.definition import Catalog, Definition
-from leasekit.queue.tasks.task import Task, new_task
+from leasekit.queue.tasks.task import Task
 from leasekit.queue.tasks.timetables import check_schedule
 from leasekit.records.jobs.names import check_job_name, check_queue_name
 from leasekit.records.jobs.new_jobs import check_delay, check_priority
@@ -33,6 +34,8 @@ class Tasks:
         around: The default of `around` in `work` and `work_async`, which `leases work --tasks`
             uses too.
     """
+
+    _task_class: type[Task[..., Any]] = Task
 
     def __init__(
         self,
@@ -170,9 +173,16 @@ class Tasks:
                 keep_seconds=keep_seconds,
             )
             self._catalog.add(definition)
-            return new_task(definition, self._database)
+            return self._new_task(definition)
 
         return register if function is None else register(function)
+
+    def _new_task(self, definition: Definition) -> Task[..., Any]:
+        """Return the object that stands for a decorated function."""
+        task = self._task_class()
+        update_wrapper(task, definition.function, updated=())
+        task._definition, task._database = definition, self._database
+        return task
 
     def _find_hook(self, hook: Task[..., Any] | str) -> str:
         """Return its name. The worker checks one that is given as text, and may come later."""

@@ -6,6 +6,7 @@ has dropped, and it closes connections that the caller of `work` is using, as in
 This module does not import Django. A program that has not imported it has no such connections.
 """
 
+import os
 import re
 import sys
 from collections.abc import Callable
@@ -14,8 +15,9 @@ from typing import Any, Final
 lazy import asyncio
 lazy from asyncio import Task
 
-from leasekit.backends.base import LIBPQ_IN_ERROR
+from leasekit.backends.base import LIBPQ_IN_ERROR, Backend
 from leasekit.holds.calls import enclosing_calls
+from leasekit.records.jobs.lock_waits import is_locked_file
 from leases import suppress_errors
 
 MAX_CHECK_SECONDS: Final = 0.01
@@ -24,6 +26,10 @@ CHANGES_ROWS: Final = r"(?i)(^|[();]|\*/)\s*(INSERT|UPDATE|DELETE|MERGE|TRUNCATE
 CANNOT_COMMIT: Final = (
     "Django cannot commit the handler's writes, because the handler closed the connection "
     "or caught an error outside a nested atomic block"
+)
+OWN_LOCK_ADVICE: Final = (
+    "the caller's own atomic block can have the lock, so add the job in that transaction, with "
+    "using(connection=connection) or leasekit.sql.add(connection, ...)"
 )
 
 
@@ -120,6 +126,15 @@ def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
     wrapper.execute_wrappers.append(execute)
     wrapper.set_rollback = set_rollback
     return check
+
+
+def explain_own_lock(error: Exception, backend: Backend) -> None:
+    """Extend the message if `add` has found a file locked inside an `atomic` block on it."""
+    for wrapper in list_wrappers() if is_locked_file(error) else ():
+        path = os.path.realpath(wrapper.settings_dict["NAME"] or "")
+        if wrapper.in_atomic_block and path == os.path.realpath(backend.address):
+            error.args = (f"{error}; {OWN_LOCK_ADVICE}",)
+            return
 
 
 def _close_broken() -> None:

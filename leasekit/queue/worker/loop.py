@@ -340,8 +340,8 @@ class Worker:
                 self._note_crash()
         for job in step.given_up:
             self._note_crash()
-            self._count_final(job)
             self.reporter.event(final_event(job), describe_final(job))
+            self._note_end(job, None)
         for attempt in attempts:
             if self._is_stopping:
                 raise _Stopped
@@ -575,16 +575,16 @@ class Worker:
                     self._note_outlasting(attempt)
                 if job:
                     self._loss_watch.note_epoch(job.name, job.lease.epoch)
-                if job and verdict:
-                    if verdict.kind is VerdictKind.SUCCEEDED:
-                        self.done_count += 1
-                    self._count_final(job)
+                if job and verdict and verdict.kind is VerdictKind.SUCCEEDED:
+                    self.done_count += 1
                 message = describe_decision(decision, attempt.claimed, attempt.rules)
                 has_failed = verdict is not None and events[0].kind in ERROR_KINDS
                 for event in events[:-1]:
                     self.reporter.event(event)
                 error = attempt.conclusion.error if has_failed and attempt.conclusion else None
                 self.reporter.event(events[-1], message, error)
+                if job and verdict and job.state in ("done", *FINAL_KINDS):
+                    self._note_end(job, error)
 
     def _note_crash(self) -> None:
         """Let a subclass react to a job that the worker has taken over, or given up unstarted."""
@@ -592,7 +592,8 @@ class Worker:
     def _note_outlasting(self, attempt: Attempt) -> None:
         """Let a subclass follow a handler that was still running when its end was recorded."""
 
-    def _count_final(self, job: JobRecord) -> None:
+    def _note_end(self, job: JobRecord, error: BaseException | None) -> None:
+        """Follow up a job that this worker has recorded as done, given up or unknown."""
         if job.state in FINAL_KINDS:
             self.given_up.append(job.name)
             self.unknown_count += job.state == "unknown"

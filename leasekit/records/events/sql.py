@@ -154,6 +154,11 @@ GET_OUTCOME: Final = f"""
 AND (epoch, worker) = {_latest(_IS_START, "epoch, worker")} {_NEWEST_FIRST} LIMIT 1
 """
 LIST_RECENT: Final = f"{_SELECT_CURRENT} {_NEWEST_FIRST} LIMIT {SHOWN_EVENTS}"
+# The start of each attempt at a job, and its error if it had one.
+LIST_ATTEMPTS: Final = f"""
+{{frequent}} {_SELECT} WHERE {_HAS_NAME} AND ({_IS_START} OR kind IN {ERROR_KINDS})
+ORDER BY {_ORDER_KEY}
+"""
 
 # ---- The starts and the ends of one name's calls
 

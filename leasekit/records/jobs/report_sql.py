@@ -117,6 +117,11 @@ STATUS_OF_UNKNOWN_HOLDS: Final = f"""
 STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
 IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
 
+# The stored values of one job, and then the fields of a `StatusRow`.
+GET_JOB: Final = f"""
+{{frequent}} SELECT payload, job.result, {_STATUS_COLUMNS} {FROM_JOB_AND_LEASE}
+WHERE name = {{name}}
+"""
 GET_PROGRESS: Final = "SELECT progress, epoch FROM leases_queue WHERE name = {name}"
 
 # The caller appends a parenthesized list of names to these two.

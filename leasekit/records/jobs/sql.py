@@ -73,6 +73,7 @@ SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('ope
 IS_LATEST_ATTEMPT: Final = "SELECT 1 FROM leases_queue WHERE name = {name} AND epoch = {epoch}"
 HAS_FENCE_TABLE: Final = "SELECT 1 FROM sqlite_master WHERE name = 'leases_fence'"
 HAS_JOB_IN_QUEUE: Final = "SELECT 1 FROM leases_queue WHERE queue = {queue} LIMIT 1"
+LIST_OPEN_QUEUES: Final = "SELECT DISTINCT queue FROM leases_queue WHERE state = 'open' ORDER BY 1"
 GET_INPUT: Final = "SELECT queue, payload FROM leases_queue WHERE name = {name}"
 RESULT_COLUMNS: Final = """
 CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error,

@@ -31,7 +31,8 @@ DJANGO_SHOP_TEST = """
 from pathlib import Path
 from django.test import override_settings
 import examples.django_shop.__main__
-from examples.django_shop.models import Invoice, confirm
+from examples.django_shop.models import Invoice
+from examples.django_shop.tasks import confirm
 from leasekit.testing import explore
 
 def read_shop():

@@ -23,7 +23,6 @@ from pathlib import Path
 
 from leasekit import Done, add, cancel, result
 from leasekit.backends.base import clock
-from leasekit.queue.tasks.task import new_task
 from leasekit.tasks import Tasks
 from tests.faults.integration.task_faults import TTL_SECONDS, inject_faults
 from tests.integration.support.fork_server import forked
@@ -90,7 +89,7 @@ class FamilyChaosTests:
         def add_job(task, *arguments):
             called_at = time.monotonic()
             definition = tasks._catalog.tasks[task]
-            return new_task(definition, tasks._database).add(*arguments), called_at
+            return tasks._new_task(definition).add(*arguments), called_at
 
         def add_jobs(rng):
             jobs = [add_job(task) for task in ("parent", "east", "west") * 3]

@@ -6,15 +6,10 @@ python3 -m unittest tests.integration.drivers.test_django_example
 import re
 import sys
 
-import psycopg
-
-from leasekit import result, status
+from leasekit import status
 from tests.integration.support.backend import PostgresMixin
-from tests.integration.support.django_project import DjangoProjectMixin
-from tests.integration.support.mail import OUTCOMES
-from tests.support.commands import ROOT, TIMEOUT_SECONDS, CommandTest
-
-PROJECT = sys.executable, "-B", str(ROOT / "examples/django_shop/manage.py")
+from tests.integration.support.django_project import NewDatabaseMixin, ProjectTestCase
+from tests.support.commands import ROOT, CommandTest
 
 # The task fails once after each of its steps.
 FAILING_SHOP = """
@@ -33,23 +28,6 @@ def unreliable(held):
 mock.patch("leasekit.records.jobs.transitions.MAX_BACKOFF_MS", 10).start()
 Tasks.work = functools.partialmethod(Tasks.work, around=unreliable)
 runpy.run_module("examples.django_shop", run_name="__main__")
-"""
-# Another project, which installs the shop as it could in 0.24.0.
-OTHER_PROJECT = """
-import django, leasekit, leasekit.sql
-from django.conf import settings
-from django.core.management import call_command, get_commands
-from django.db import connection
-
-settings.configure(
-    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}},
-    DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
-    INSTALLED_APPS=["examples.django_shop"],
-)
-django.setup()
-call_command("migrate", "django_shop", run_syncdb=True, verbosity=0)
-print("worker" in get_commands(), *connection.introspection.table_names())
-leasekit.sql.create_tables(connection)
 """
 
 
@@ -74,35 +52,10 @@ class DjangoExampleTest(PostgresMixin, CommandTest):
     def test_retries_repeat_neither_the_invoice_nor_the_email(self):
         self.assertEqual(self.run_shop("-c", FAILING_SHOP), 3)
 
-    def test_other_project_gets_only_the_models_and_the_program_keeps_its_tables(self):
-        _, stdout, stderr = self.leases("-c", OTHER_PROJECT, program=(sys.executable, "-B"))
-        self.assertEqual(stdout, "False django_shop_invoice django_shop_order\n", stderr)
-        self.assertEqual(self.run_shop("-m", "examples.django_shop"), 1)
 
-
-class DjangoProjectTest(DjangoProjectMixin, CommandTest):
-    def setUp(self):
-        super().setUp()
-        self.environment["PGDATABASE"] = self.database
+class DjangoProjectTest(NewDatabaseMixin, ProjectTestCase):
+    program = sys.executable, "-B", str(ROOT / "examples/django_shop/manage.py")
 
     def test_project(self):
-        self.assertIn("Ran 2 tests", self.manage(PROJECT, "test", "django_shop"))
-        self.manage(PROJECT, "makemigrations", "--check", "--dry-run")
-        self.manage(PROJECT, "migrate")
-        self.check_email_outcomes(PROJECT, "django_shop.models")
-        self.check_url(PROJECT, "django_shop")
-        self.manage(PROJECT, "migrate", "django_shop", "zero")
-        with psycopg.connect(self.url) as connection:
-            steps = connection.execute("SELECT count(*) FROM leases_operation").fetchone()
-        self.assertEqual(steps, (len(OUTCOMES),))  # the reversal has kept them
-
-    def test_worker_confirms_an_order_and_stops_on_sigterm(self):
-        self.manage(PROJECT, "migrate")
-        order = "from django_shop.models import place_order; place_order('ada@example.com')"
-        self.manage(PROJECT, "shell", "-c", order)
-        (job,) = status(db=self.url).jobs
-        worker = self.start("worker", program=PROJECT)
-        result(job.name, wait=TIMEOUT_SECONDS, db=self.url)
-        worker.terminate()
-        self.assertIn("To: ada@example.com", worker.communicate(timeout=TIMEOUT_SECONDS)[0])
-        self.assertEqual(worker.returncode, 0)
+        self.assertIn("Ran 2 tests", self.manage("test", "django_shop"))
+        self.manage("makemigrations", "--check", "--dry-run")

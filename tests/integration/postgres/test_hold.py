@@ -189,9 +189,9 @@ class ConnectionErrorTest(CommandTest):
         self.assertEqual((result.returncode, result.stderr.count("\n")), (125, 1), result.stderr)
         self.assertIn("pip install 'psycopg", result.stderr)
 
-    def test_search_path_must_be_a_single_schema(self) -> None:
-        for options in ("-csearch_path%3Da,b", "-csearch_path%3D"):
-            with self.assertRaisesRegex(ValueError, "one schema"):
+    def test_search_path_must_name_a_schema(self) -> None:
+        for options in ("-csearch_path%3Da,", "-csearch_path%3D"):
+            with self.assertRaisesRegex(ValueError, "must name a schema"):
                 locate(f"postgresql://h/d?options={options}")
 
 

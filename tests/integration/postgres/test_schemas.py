@@ -72,6 +72,11 @@ class SchemaChoiceTest(DatabaseTestCase):
         self.assert_excluded_by("jobs")
         self.assertEqual(self.schemas_with("lease"), ["jobs"])
 
+    def test_url_with_several_schemas_selects_the_first_that_has_tables(self):
+        add("first", db=self.url_for("jobs"))
+        self.assertEqual(add("first", db=self.url_for("missing,public,jobs")), 0)
+        self.assertEqual(self.schemas_with("lease"), ["jobs"])
+
     def test_second_set_of_tables_needs_a_path_that_names_its_schema(self):
         add("first", db=self.url_for("jobs"))
         with connect() as db:

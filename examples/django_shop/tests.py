@@ -1,25 +1,22 @@
 """Test the view and the task."""
 
 from django.core import mail
-from django.test import TransactionTestCase
+from django.test import TestCase
 
-from leasekit.testing import check_replay, reset
+from leasekit.django.testing import run_jobs
+from leasekit.testing import check_replay
 
-from ..database import queue_url
-from ..models import Invoice, Order, confirm, tasks
+from .models import Invoice, Order
+from .tasks import confirm
 
 
-class ConfirmTest(TransactionTestCase):
-    """The queue has its own connection, so a test must commit the jobs that it adds."""
-
-    def setUp(self) -> None:
-        """Empty the queue after each test, because Django empties only its own tables."""
-        self.addCleanup(reset, queue_url())
+class ConfirmTest(TestCase):
+    """Each test's rollback also removes its jobs."""
 
     def test_order_is_confirmed(self) -> None:
         """Run the job that the view has added."""
         self.client.post("/orders", {"email": "ada@example.com"})
-        self.assertEqual(tasks.work(), [])
+        run_jobs()
         self.assertEqual((Invoice.objects.count(), len(mail.outbox)), (1, 1))
 
     def test_retry_repeats_nothing(self) -> None:

@@ -4,7 +4,7 @@ from django import forms
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.views.decorators.csrf import csrf_exempt
 
-from ..models import place_order
+from .tasks import place_order
 
 
 class OrderForm(forms.Form):

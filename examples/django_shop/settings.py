@@ -2,15 +2,10 @@
 
 import os
 
-PROJECT = __name__.removesuffix(".settings")
-
 DEBUG = True
 SECRET_KEY = "for development only"
-ROOT_URLCONF = f"{PROJECT}.urls"
-
-# Other projects install the shop too, so it has no migrations, commands or hooks of its own.
-INSTALLED_APPS = [PROJECT.removesuffix(".project"), PROJECT]
-MIGRATION_MODULES = {"django_shop": f"{PROJECT}.shop_migrations"}
+ROOT_URLCONF = f"{__package__}.urls"
+INSTALLED_APPS = [__package__, "leasekit.django"]
 
 DATABASES = {
     "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}

@@ -1,1 +1,0 @@
-"""The project around the shop: its settings, queue, view, worker, migrations and tests."""

@@ -1,1 +1,0 @@
-"""The tables of the shop and of the fence."""

@@ -1,0 +1,1 @@
+"""The app has no models, but Django sends `pre_migrate` only to an app with this module."""
