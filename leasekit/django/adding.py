@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import nullcontext, suppress
-from contextvars import copy_context
 from functools import partial
 from typing import Any, Final
 from weakref import WeakKeyDictionary
@@ -141,8 +140,7 @@ def _call_on_django_thread(function: Callable[[], str]) -> str:
         except BaseException as error:
             outcome.set_exception(error)
 
-    arguments = asyncio.run, sync_to_async(call)()
-    threading.Thread(target=copy_context().run, args=arguments, daemon=True).start()
+    asyncio.Task(sync_to_async(call)(), eager_start=True)  # so it needs no turn of the loop
     wait([outcome], BUSY_TIMEOUT_SECONDS)
     if first.acquire(blocking=False):
         raise RuntimeError(THREAD_IS_BUSY)

@@ -42,7 +42,9 @@ from leasekit.backends.urls import locate
 from leasekit.django import queue_url
 
 session = locate(queue_url()).session(5)
-listen = lambda seconds: session.wait_for_job(["default"], lambda fd: select.select([fd], [], [], seconds))
+def listen(seconds):
+    return session.wait_for_job(["default"], lambda fd: select.select([fd], [], [], seconds))
+
 listen(0)
 with transaction.atomic():
     note.add("text")
@@ -129,7 +131,9 @@ class CommandCases:
         self.wait_for_text("starts")
         worker.send_signal(signum)
         if signum == signal.SIGTERM:
-            self.wait_until(lambda: list_workers(db=self.queue)[0].draining, "it is draining")
+            self.wait_until(
+                lambda: list_workers(db=self.queue)[0].state == "draining", "it is draining"
+            )
         else:
             worker.wait(TIMEOUT_SECONDS)
         (self.folder / "continue").touch()
@@ -182,7 +186,7 @@ class SQLiteTest(CommandCases, SiteTestCase):
         command = "leases", "work", "--attempts", "1", settings, "--", "sh", "-c", "exit $#", "-v"
         self.manage(*command, "--help", status=123)
         (suggestion,) = re.findall(
-            r"\S+ -B -m .* retry .*", self.manage("leases", settings, "status")
+            r"\S+ -m .* retry .*", self.manage("leases", settings, "status")
         )
         subprocess.run(suggestion, shell=True, check=True, cwd=self.folder, env=self.environment)
         self.assertEqual(status(db=self.queue).jobs[0].state, "waiting")
@@ -233,7 +237,7 @@ import leases; leases.MANUAL_CHECKPOINTS = False""")
         commands.mkdir(parents=True)
         (commands / "flush.py").touch()
         (commands.parents[1] / "models.py").write_text(
-            "from django.db.models import Model\nclass Event(Model):\n class Meta: db_table = 'sink'"
+            "from django.db.models import Model\nclass A(Model):\n class Meta: db_table = 'sink'"
         )
         self.add_settings('INSTALLED_APPS = ["leases_app", "leasekit.django"]')
         self.add_settings("from django.db.backends.sqlite3.base import DatabaseWrapper as W")
@@ -256,7 +260,7 @@ class RunnersTest(test_django_app.RunnerTestCase):
         self.manage("test", *CASES, "--parallel", "2")
 
     def test_pytest(self):
-        self.program = sys.executable, "-B", "-m", "pytest", "-p", "no:cacheprovider"
+        self.program = sys.executable, "-m", "pytest", "-p", "no:cacheprovider"
         self.assertRegex(self.manage("--no-migrations", "--pyargs", *CASES), r"[1-9]\d passed")
         self.assertIn("1 passed", self.manage("--pyargs", CASES[0], "-k", "WithoutDatabase"))
 

@@ -12,7 +12,7 @@ from tests.integration.support.postgres import server
 from tests.support.commands import CommandTest
 
 SITE = "tests.integration.support.django_site"
-DJANGO_ADMIN = sys.executable, "-B", "-m", "django"
+DJANGO_ADMIN = sys.executable, "-m", "django"
 
 
 class NewDatabaseMixin(unittest.TestCase):
