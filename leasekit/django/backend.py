@@ -8,6 +8,7 @@ task's name, so a worker calls only the functions that it has imported itself.
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
@@ -25,7 +26,14 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from leasekit import Held
 from leasekit.backends.urls import locate_pooled
 from leasekit.django import database, tasks
-from leasekit.django.results import DjangoResult, change_task, read_result, to_id, to_id_prefix
+from leasekit.django.results import (
+    DjangoResult,
+    change_task,
+    find_enqueue_time,
+    read_result,
+    to_id,
+    to_id_prefix,
+)
 from leasekit.holds.held import gate_of
 from leasekit.queue.tasks.definition import Definition, is_redefinition
 from leasekit.queue.worker.django_connections import DjangoConnections
@@ -101,6 +109,14 @@ class Backend(BaseTaskBackend):
         _registered[prefix] = _Registered(own, options, definition)
         return definition
 
+    def _register_foreign_tasks(self) -> None:
+        """Register the apps' tasks that have other backends, because `using` can send them here."""
+        for app in apps.get_app_configs():
+            module = sys.modules.get(f"{app.name}.tasks")
+            for member in list(vars(module).values()) if module else ():
+                if issubclass(type(member), Task):  # `isinstance` would evaluate a lazy object
+                    self._register(member)
+
     def enqueue[**Call, Result](
         self, task: Task[Call, Result], args: Any, kwargs: Any
     ) -> TaskResult[Call, Result]:
@@ -109,13 +125,13 @@ class Backend(BaseTaskBackend):
         at = task.run_after
         at = timezone.make_aware(at) if at and timezone.is_naive(at) else at
         own = tasks._new_task(self._register(task)._replace(queue=task.queue_name))
-        args, kwargs, now = normalize_json(args), normalize_json(kwargs), timezone.now()
+        args, kwargs = normalize_json(args), normalize_json(kwargs)
         name = own.using(at=at, priority=int(task.priority)).add(args, kwargs)
         result = TaskResult(
             task=task,
             id=to_id(name),
             status=TaskResultStatus.READY,
-            enqueued_at=now,
+            enqueued_at=find_enqueue_time(name, datetime.now(UTC)),
             started_at=None,
             last_attempted_at=None,
             finished_at=None,
@@ -133,7 +149,7 @@ class Backend(BaseTaskBackend):
         start, _, rest = str(result_id).partition("-")
         if f"{start}-" not in _registered:
             autodiscover_modules("tasks")
-            register_project_tasks()
+            self._register_foreign_tasks()
         if entry := _registered.get(f"{start}-"):
             name = f"{entry.definition.name}{MARK}{rest}"
             if has_generated_form(name) and name.isprintable():
@@ -156,13 +172,10 @@ class Backend(BaseTaskBackend):
 
 
 def register_project_tasks() -> None:
-    """Register the apps' tasks that have other backends, because `using` can send them to ours."""
-    modules = (sys.modules.get(f"{app.name}.tasks") for app in apps.get_app_configs())
-    members = [each for module in modules if module for each in vars(module).values()]
+    """Let each of the project's backends of this kind know the tasks of all apps."""
     for backend in task_backends.all():
         if isinstance(backend, Backend):
-            for task in (each for each in members if issubclass(type(each), Task)):
-                backend._register(task)
+            backend._register_foreign_tasks()
 
 
 def _read_as_worker(name: str) -> DjangoResult | None:

@@ -3,6 +3,7 @@
 import os
 import re
 from contextlib import suppress
+from functools import cache
 from typing import Any
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
@@ -73,8 +74,13 @@ def to_address(connection: Connection) -> str:
     return os.path.abspath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
 
 
+@cache
+def _list_libpq_keywords() -> list[str]:
+    return [option.keyword.decode() for option in Conninfo.get_defaults()]
+
+
 def _to_server_url(connection: Connection) -> str:
-    keywords = {option.keyword.decode() for option in Conninfo.get_defaults()}
+    keywords = _list_libpq_keywords()
     parameters = connection.get_connection_params()
     query = {key: parameters[key] for key in keywords if parameters.get(key) is not None}
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):

@@ -16,7 +16,7 @@ from leasekit.queue.tasks.arguments import digest
 from leasekit.records.events.model import STARTING_KINDS
 from leasekit.records.events.reader import Event, parse_event
 from leasekit.records.events.sql import LIST_ATTEMPTS
-from leasekit.records.generated_names import MARK
+from leasekit.records.generated_names import MARK, has_own_time, time_in
 from leasekit.records.jobs import values
 from leasekit.records.jobs.report_sql import GET_JOB
 from leasekit.util.times import to_datetime
@@ -60,7 +60,8 @@ def read_result(
     ((payload, value, *columns),) = rows
     job, arguments = StatusRow._make(columns), values.decode("the payload", payload)
     status = STATUSES.get(job.state, TaskResultStatus.FAILED)
-    (rows,) = read((LIST_ATTEMPTS, {"name": name})).results if job.epoch else ([],)
+    is_eventless = job.epoch == 0 or (job.epoch == 1 and job.state in ("running", "done"))
+    (rows,) = ([],) if is_eventless else read((LIST_ATTEMPTS, {"name": name})).results
     events = [event for event in map(parse_event, rows) if event.epoch <= job.epoch]
     starts = [event for event in events if event.event in STARTING_KINDS]
     latest_start = to_datetime(job.started_at)
@@ -68,7 +69,7 @@ def read_result(
         task=change_task(task, queue_name=job.queue, priority=job.priority),
         id=to_id(name),
         status=status,
-        enqueued_at=_to_project_time(to_datetime(job.added_at)),
+        enqueued_at=find_enqueue_time(name, to_datetime(job.added_at)),
         started_at=_to_project_time(starts[0].time if len(starts) > 1 else latest_start),
         last_attempted_at=_to_project_time(latest_start),
         finished_at=_to_project_time(to_datetime(job.finished_at)),
@@ -76,10 +77,18 @@ def read_result(
         kwargs=arguments.get("kwargs", {}),
         backend=task.backend,
         errors=_list_errors(job, [event for event in events if event not in starts]),
-        worker_ids=[event.worker for event in starts] or [""] * job.attempts,  # if it was pruned
+        worker_ids=[event.worker for event in starts] or [job.holder or ""] * job.attempts,
     )
     object.__setattr__(result, "_return_value", values.decode("the result", value))
     return result
+
+
+def find_enqueue_time(name: str, default: datetime | None) -> datetime | None:
+    """Prefer the time in a job's name, which `enqueue` knows without reading the job."""
+    if not has_own_time(name):
+        return _to_project_time(default)
+    milliseconds = time_in(name)[:-3]  # as the job's other times have
+    return _to_project_time(datetime.fromisoformat(f"{milliseconds}Z"))
 
 
 def _to_project_time(time: datetime | None) -> datetime | None:

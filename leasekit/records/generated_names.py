@@ -61,6 +61,11 @@ def is_scheduled(name: str) -> bool:
     return re.search(rf"{_TIME}-{_SCHEDULED}\Z", name) is not None
 
 
+def has_own_time(name: str) -> bool:
+    """Return whether a name has the form of `new_name`, whose time is when its job was added."""
+    return re.search(rf"{_TIME}-[0-9a-f]{{12}}\Z", name) is not None
+
+
 def time_in(name: str) -> str:
     """Return the time in a generated name, as text that sorts in order."""
     return name.rpartition(MARK)[2].partition("Z")[0]

@@ -124,17 +124,15 @@ class CommandCases:
         self.assertEqual(self.list_notes(), ["text"])
         self.assertGreater(history(db=self.queue)[0].epoch, 1)
 
-    def interrupt_task(self, signum, *options):
-        """Signal the worker of a task of Django, start another, and describe the task's result."""
+    def stop_task(self, *, is_killed):
+        """Stop the worker of a task of Django, start another, and describe the task's result."""
         result_id = self.shell(f"{IMPORTS}\nprint(wait_for_file.enqueue().id)").strip()
-        worker = self.start_worker("--ttl", "1", *options)
+        worker = self.start_worker("--ttl", "1")
         self.wait_for_text("starts")
-        worker.send_signal(signum)
-        if signum == signal.SIGTERM:
-            self.wait_until(
-                lambda: list_workers(db=self.queue)[0].state == "draining", "it is draining"
-            )
-        else:
+        worker.terminate()
+        self.wait_until(lambda: list_workers(db=self.queue)[0].state == "draining", "it drains")
+        if is_killed:
+            worker.kill()
             worker.wait(TIMEOUT_SECONDS)
         (self.folder / "continue").touch()
         worker.wait(TIMEOUT_SECONDS)
@@ -146,10 +144,15 @@ print(result.status, result.attempts, *(each.exception_class.__name__ for each i
 """).split()
 
     def test_task_of_django_finishes_after_sigterm(self):
-        self.assertEqual(self.interrupt_task(signal.SIGTERM), ["SUCCESSFUL", "1"])
+        self.assertEqual(self.stop_task(is_killed=False), ["SUCCESSFUL", "1"])
 
-    def test_task_of_django_fails_after_a_crash(self):
-        self.assertEqual(self.interrupt_task(signal.SIGKILL), ["FAILED", "1", "JobFailed"])
+    def test_task_of_django_fails_if_it_is_then_killed(self):
+        self.assertEqual(self.stop_task(is_killed=True), ["FAILED", "1", "JobFailed"])
+
+    def test_task_of_django_fails_after_ctrl_c(self):
+        self.shell(f"{IMPORTS}\npress_ctrl_c.enqueue()")
+        self.manage("leases", "work", status=-signal.SIGINT)
+        self.assertEqual([job.state for job in list_jobs(db=self.queue)], ["given up"])
 
 
 class PostgresTest(CommandCases, NewDatabaseMixin, SiteTestCase):
@@ -185,9 +188,7 @@ class SQLiteTest(CommandCases, SiteTestCase):
         self.assertIn("adds a plain job", self.manage("leases", "add", "plain", settings))
         command = "leases", "work", "--attempts", "1", settings, "--", "sh", "-c", "exit $#", "-v"
         self.manage(*command, "--help", status=123)
-        (suggestion,) = re.findall(
-            r"\S+ -m .* retry .*", self.manage("leases", settings, "status")
-        )
+        (suggestion,) = re.findall(r"\S+ -m .* retry .*", self.manage("leases", settings, "status"))
         subprocess.run(suggestion, shell=True, check=True, cwd=self.folder, env=self.environment)
         self.assertEqual(status(db=self.queue).jobs[0].state, "waiting")
         self.assertIn("leases SUBCOMMAND", self.manage("leases", "--help", settings))
@@ -239,7 +240,7 @@ import leases; leases.MANUAL_CHECKPOINTS = False""")
         (commands.parents[1] / "models.py").write_text(
             "from django.db.models import Model\nclass A(Model):\n class Meta: db_table = 'sink'"
         )
-        self.add_settings('INSTALLED_APPS = ["leases_app", "leasekit.django"]')
+        self.add_settings('INSTALLED_APPS.insert(0, "leases_app")')
         self.add_settings("from django.db.backends.sqlite3.base import DatabaseWrapper as W")
         self.add_settings('W.vendor, W.display_name = "mysql", "MySQL"')
         output = self.manage("check", status=1)

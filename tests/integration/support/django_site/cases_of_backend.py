@@ -11,6 +11,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 from django.test import TestCase, override_settings
 from django.utils import timezone
 
+from leasekit.backends.base import worker_id
 from leasekit.django.testing import run_jobs
 
 from .models import Note, list_notes
@@ -27,13 +28,14 @@ class BackendTest(TestCase):
     def test_result_follows_its_job(self):
         result = echo.enqueue(1, (2,), three=3)
         waiting = echo.get_result(result.id)
+        self.assertEqual(waiting, result)
         self.assertRegex(result.id, r"^[\w.-]{1,63}$")
         self.assertEqual((waiting.task, waiting.status, waiting.attempts), (echo, "READY", 0))
         self.assertEqual((waiting.args, waiting.kwargs), ([1, [2]], {"three": 3}))
         run_jobs()
         result.refresh()
         self.assertEqual(result.return_value, [[1, [2]], {"three": 3}])
-        self.assertEqual((result.attempts, result.errors), (1, []))
+        self.assertEqual((result.worker_ids, result.errors), ([worker_id()], []))
         times = [result.enqueued_at, result.started_at, result.finished_at]
         self.assertEqual(times, sorted(times))
 

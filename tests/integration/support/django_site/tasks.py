@@ -84,3 +84,8 @@ def wait_for_file():
     while not Path("continue").exists():
         time.sleep(0.01)
     return "finished"
+
+
+@task
+def press_ctrl_c():
+    raise KeyboardInterrupt
