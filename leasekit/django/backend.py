@@ -23,7 +23,6 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 from django.utils.module_loading import autodiscover_modules, import_string
 
-from leasekit import Held
 from leasekit.backends.urls import locate_pooled
 from leasekit.django import database, tasks
 from leasekit.django.results import (
@@ -34,7 +33,7 @@ from leasekit.django.results import (
     to_id,
     to_id_prefix,
 )
-from leasekit.holds.held import gate_of
+from leasekit.holds.held import Held, gate_of
 from leasekit.queue.tasks.definition import Definition, is_redefinition
 from leasekit.queue.worker.django_connections import DjangoConnections
 from leasekit.queue.worker.exits import Deferred

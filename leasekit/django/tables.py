@@ -6,15 +6,17 @@ from contextlib import closing
 from django.core.management import CommandError
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
-from leasekit import LeasesError, add, sql
+import leasekit.sql
 from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.pool import close_handles
 from leasekit.backends.urls import locate
 from leasekit.django.database import Connection, execute, queue_alias, to_address
+from leasekit.queue.api import add
 from leasekit.records.events.sql import EVENT_TABLE
 from leasekit.records.jobs.sql import RESET
 from leasekit.records.schema import random_id
 from leasekit.sql.adapters.base import ENGINES
+from leases import LeasesError
 lazy from leasekit.testing.schedule import temporary_database
 
 
@@ -26,7 +28,7 @@ def create_tables(using: str, **_: object) -> None:
     if using == queue_alias():
         _create_queue(connection)
     if using in (queue_alias(), DEFAULT_DB_ALIAS):  # `fence` needs them beside the models
-        sql.create_tables(connection)
+        leasekit.sql.create_tables(connection)
 
 
 def _create_queue(connection: Connection) -> None:

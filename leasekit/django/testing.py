@@ -16,12 +16,12 @@ from asgiref.sync import async_to_sync
 from django.db import connections
 from django.test import TestCase
 
-from leasekit import add, connect
 from leasekit.backends.base import QUEUE_TABLE
-from leasekit.backends.pool import close_handles
+from leasekit.backends.pool import close_handles, connect
 from leasekit.django import tasks
 from leasekit.django.database import Connection, execute, is_testing, queue_connection
 from leasekit.django.discovery import import_project_tasks
+from leasekit.queue.api import add
 from leasekit.queue.tasks.definition import Catalog, Definition
 from leasekit.queue.tasks.worker import TaskWorker
 from leasekit.records.jobs import values
