@@ -21,7 +21,14 @@ from django.db import Error, transaction
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
 from leasekit.backends.sqlite.announcements import Announcements
 from leasekit.backends.sqlite.own_lock import own_locks
-from leasekit.django.database import Connection, queue_alias, queue_connection, to_address
+from leasekit.django.database import (
+    Connection,
+    is_for_test,
+    is_testing,
+    queue_alias,
+    queue_connection,
+    to_address,
+)
 from leasekit.queue.tasks.task import find_parent
 from leasekit.queue.turn_to_add import wait_for_turn
 from leasekit.records.jobs.new_jobs import NewJob
@@ -76,12 +83,8 @@ class DjangoTasks(Tasks):
 def _has_own_transaction(connection: Connection) -> bool:
     """Return whether a transaction is open, apart from those in which `TestCase` runs a test."""
     if connection.in_atomic_block:
-        return not all(map(_is_for_test, connection.atomic_blocks))
+        return not all(map(is_for_test, connection.atomic_blocks))
     return connection.connection is not None and not connection.autocommit
-
-
-def _is_for_test(block: object) -> bool:
-    return getattr(block, "_from_testcase", False)
 
 
 def _insert(connection: Connection, job: NewJob) -> None:
@@ -94,6 +97,7 @@ def _insert(connection: Connection, job: NewJob) -> None:
             run_synchronously(adding.add(adapter, names, options, None))
         announce = partial(_announce_in_file, connection)
     else:
+        adapter.uses_own_clock = is_testing()  # as `run_jobs` does, because a test can freeze it
         schema = _find_schema(adapter, connection)
         needs_block = must_commit and not options.origin  # a generated name takes one statement
         with transaction.atomic(connection.alias) if needs_block else nullcontext():
@@ -102,7 +106,7 @@ def _insert(connection: Connection, job: NewJob) -> None:
         announce = partial(_announce_on_server, connection)
     # A test's block never commits, and Django does not report a manual commit. Workers also poll.
     blocks = connection.atomic_blocks
-    if not options.delay_ms and (must_commit or (blocks and not _is_for_test(blocks[0]))):
+    if not options.delay_ms and (must_commit or (blocks and not is_for_test(blocks[0]))):
         connection.on_commit(announce)
 
 

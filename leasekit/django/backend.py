@@ -68,6 +68,7 @@ class Backend(BaseTaskBackend):
     Ctrl-C, a crash or a database outage cuts it short, it has failed.
 
     A worker serves the queues in `QUEUES` and those that its tasks name. Any other needs `--queue`.
+    A job's payload is `{"args": [...], "kwargs": {...}}`, and its task is the dotted path.
     The ID of a result ends as the name of its job does. A job that was cancelled or is unknown
     counts as failed, and `get_result` finds a job until `keep` removes it. The worker sends
     `task_finished` after it has recorded the last attempt, so a receiver delays its other jobs.

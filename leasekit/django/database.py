@@ -4,7 +4,7 @@ import os
 import re
 from contextlib import suppress
 from functools import cache
-from typing import Any
+from typing import Any, Final
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from django.conf import settings
@@ -18,6 +18,13 @@ from leasekit.backends.sqlite import backend as sqlite
 from leasekit.backends.urls import DB_VARIABLE
 from leasekit.holds.default_database import temporary_databases
 lazy from leasekit.backends.postgres import dialect as postgres
+
+IN_MEMORY: Final = ":memory:"  # in place of an address
+UNREACHABLE: Final = (
+    "the library's own connections cannot see a TestCase's transaction or a database in memory; "
+    "call leasekit.django.testing.run_jobs, or else use TransactionTestCase and, on SQLite, set "
+    "NAME in the TEST entry of DATABASES"
+)
 
 type Connection = Any  # an item of `connections`, whose stubs lack much of what each engine has
 
@@ -35,12 +42,16 @@ def queue_connection() -> Connection:
 def queue_url() -> str:
     """Return the `db` of the queue, for functions such as `result`, `cancel` and `hold`.
 
-    Call it at each use, because a test switches to another database. In a test that may not use
-    the database, it raises the same exception as a query.
+    Call it at each use, because a test switches to another database.
 
     Returns:
         The path of Django's SQLite file, or a PostgreSQL URL that includes any password. Inside
         `run_jobs` and the functions of `leasekit.testing`, the path of their temporary queue.
+
+    Raises:
+        RuntimeError: No other connection would see a test's jobs, because they are in the
+            transaction of a `TestCase` or in memory. A test that may not use the database gets the
+            same exception as from a query.
     """
     if path := find_temporary_queue():
         return path
@@ -48,12 +59,20 @@ def queue_url() -> str:
     if is_testing():  # the runner blocks this call unless it has switched to a test database
         with suppress(SynchronousOnlyOperation, DatabaseError):
             connection.ensure_connection()
-    return to_address(connection)
+    address = to_address(connection)
+    if address == IN_MEMORY or any(map(is_for_test, connection.atomic_blocks)):
+        raise RuntimeError(UNREACHABLE)
+    return address
 
 
 def is_testing() -> bool:
     """Return whether Django's test environment is set up, which creates the outbox."""
     return hasattr(mail, "outbox")
+
+
+def is_for_test(block: object) -> bool:
+    """Return whether an `atomic` block is one of those in which `TestCase` runs a test."""
+    return getattr(block, "_from_testcase", False)
 
 
 def find_temporary_queue() -> str | None:
@@ -70,7 +89,7 @@ def to_address(connection: Connection) -> str:
         raise ValueError(f"the queue requires PostgreSQL or SQLite, not {connection.display_name}")
     name = os.fspath(connection.settings_dict["NAME"])
     if connection.is_in_memory_db():
-        return ":memory:"  # which every function refuses
+        return IN_MEMORY
     return os.path.abspath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
 
 

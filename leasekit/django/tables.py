@@ -10,7 +10,7 @@ import leasekit.sql
 from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.pool import close_handles
 from leasekit.backends.urls import locate
-from leasekit.django.database import Connection, execute, queue_alias, to_address
+from leasekit.django.database import IN_MEMORY, Connection, execute, queue_alias, to_address
 from leasekit.queue.api import add
 from leasekit.records.events.sql import EVENT_TABLE
 from leasekit.records.jobs.sql import RESET
@@ -34,7 +34,7 @@ def create_tables(using: str, **_: object) -> None:
 def _create_queue(connection: Connection) -> None:
     if _is_sqlite_for_tests(connection) and not _has_queue(connection):
         _copy_empty_queue(connection)
-    elif to_address(connection) != ":memory:" and not connection.in_atomic_block:
+    elif to_address(connection) != IN_MEMORY and not connection.in_atomic_block:
         try:
             add(db=to_address(connection))  # without a name, it creates or migrates the queue
         except LeasesError as error:
@@ -72,5 +72,5 @@ def empty_tables(connection: Connection) -> None:
     parameters = {"generation": random_id()}
     for statement in *RESET, *deletions:
         execute(connection, statement, parameters)
-    if (address := to_address(connection)) != ":memory:":
+    if (address := to_address(connection)) != IN_MEMORY:
         close_handles(locate(address).address)  # or a test runner could not drop the database

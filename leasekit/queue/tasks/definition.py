@@ -88,8 +88,10 @@ class Catalog:
         with self._lock:
             old = self.tasks.get(new.name)
             if old and not (replaces or is_redefinition(old.function, new.function)):
+                module = getattr(old.function, "__module__", None)  # a traceback shows the other
                 raise ValueError(
-                    f"there is already a task named {new.name!r}; pass another as name="
+                    f"there is already a task named {new.name!r}, in module {module!r}; pass "
+                    "another as name="
                 )
             self.tasks = {**self.tasks, new.name: new}
 

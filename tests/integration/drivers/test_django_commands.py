@@ -11,9 +11,14 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 from leasekit import history, list_jobs, list_workers, result, status
-from tests.integration.drivers import test_django_app
-from tests.integration.drivers.test_django_app import ADD_JOB, CASES
-from tests.integration.support.django_project import SITE, NewDatabaseMixin, SiteTestCase
+from tests.integration.support.django_project import (
+    ADD_JOB,
+    CASES,
+    SITE,
+    NewDatabaseMixin,
+    RunnerTestCase,
+    SiteTestCase,
+)
 from tests.support.commands import TIMEOUT_SECONDS
 
 IMPORTS = f"""
@@ -185,7 +190,8 @@ class SQLiteTest(CommandCases, SiteTestCase):
     def test_command_passes_arguments_and_status_and_suggests_what_works(self):
         del self.environment["DJANGO_SETTINGS_MODULE"]
         settings = "--settings=settings"
-        self.assertIn("adds a plain job", self.manage("leases", "add", "plain", settings))
+        self.assertIn("pass --queue", self.manage("leases", "add", "plain", settings, status=2))
+        self.manage("leases", "add", "plain", settings, "--queue", "default")
         command = "leases", "work", "--attempts", "1", settings, "--", "sh", "-c", "exit $#", "-v"
         self.manage(*command, "--help", status=123)
         (suggestion,) = re.findall(r"\S+ -m .* retry .*", self.manage("leases", settings, "status"))
@@ -251,7 +257,7 @@ import leases; leases.MANUAL_CHECKPOINTS = False""")
         self.assertIn("leasekit.E001", self.manage("check", status=1))
 
 
-class RunnersTest(test_django_app.RunnerTestCase):
+class RunnersTest(RunnerTestCase):
     def test_parallel_processes(self):
         self.manage("test", *CASES, "--parallel", "2")
 

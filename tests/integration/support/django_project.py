@@ -8,10 +8,13 @@ from unittest import mock
 
 import psycopg
 
+from leasekit import status
 from tests.integration.support.postgres import server
 from tests.support.commands import CommandTest
 
 SITE = "tests.integration.support.django_site"
+CASES = f"{SITE}.cases_of_app", f"{SITE}.cases_of_backend"
+ADD_JOB = f"from {SITE}.tasks import note; note.using(name='real').add('text')"
 DJANGO_ADMIN = sys.executable, "-m", "django"
 
 
@@ -61,3 +64,16 @@ class SiteTestCase(ProjectTestCase):
 
     def add_settings(self, text):
         self.settings.write_text(f"{self.settings.read_text('utf-8')}{text}\n", "utf-8")
+
+
+class RunnerTestCase(SiteTestCase):
+    """Checks that the tests which it runs leave a job in the real queue alone."""
+
+    def setUp(self):
+        super().setUp()
+        self.manage("migrate", "--run-syncdb")
+        self.shell(ADD_JOB)
+
+    def tearDown(self):
+        jobs = status(done=True, db=self.queue).jobs
+        self.assertEqual([(job.name, job.state) for job in jobs], [("real", "waiting")])

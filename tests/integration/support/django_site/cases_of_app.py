@@ -13,7 +13,7 @@ from django.db.models.signals import post_save
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 
 from leasekit import EffectUnknown, JobConflict
-from leasekit.django import queue_url
+from leasekit.django import queue_url, tasks
 from leasekit.django.testing import run_jobs
 from leasekit.testing import check_replay
 
@@ -90,6 +90,13 @@ class AddingCases:
         note_async.add("parent")
         self.assert_runs("parent", "child of parent")
 
+    def test_delays_follow_the_clock_of_the_test(self):
+        with mock.patch("time.time_ns", return_value=10**18) as clock:  # in 2001
+            note.using(delay=60).add("delayed")
+            self.assert_runs()
+            clock.return_value += 61 * 10**9
+            self.assert_runs("delayed")
+
     def test_only_due_jobs_run_and_the_last_job_is_left_behind(self):
         note.using(delay=3600).add("later")
         note.add("low")
@@ -100,6 +107,9 @@ class AddingCases:
 class InTransactionTest(AddingCases, TestCase):
     def test_clone_has_the_rows_that_migrate_wrote_last(self):
         self.assertTrue(ContentType.objects.filter(model="note").exists())
+
+    def test_worker_that_would_see_no_job_is_refused(self):
+        self.assertRaisesRegex(RuntimeError, "run_jobs", tasks.work)
 
     def test_add_registers_no_callback_that_a_test_would_count(self):
         with self.captureOnCommitCallbacks() as callbacks:
@@ -157,5 +167,5 @@ class WithoutDatabaseTest(SimpleTestCase):
         forbidden = AssertionError, RuntimeError  # by Django, and by pytest-django
         self.assertRaises(forbidden, note.add, "text")
         self.assertRaises(forbidden, async_to_sync(note.add_async), "text")
-        if connection.connection is None:  # otherwise, Django has switched to a test database
+        if "test" not in connection.settings_dict["NAME"]:  # it has not switched
             self.assertRaises(forbidden, queue_url)
