@@ -1,7 +1,8 @@
 """Add a task's job on Django's connection, and wake the workers after the commit.
 
 That connection has the caller's transaction, and it is the one that a test runner redirects or
-blocks. Only a job that its parent's retry must not repeat needs the library's own connection.
+blocks. Outside a transaction, a job's child uses the library's own connection as usual, and so does
+any job while a test helper has a temporary queue.
 """
 
 import asyncio
@@ -18,20 +19,25 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, transaction
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.sqlite.announcements import Announcements
 from leasekit.backends.sqlite.own_lock import own_locks
 from leasekit.django.database import (
     Connection,
+    execute,
+    find_temporary_queue,
     is_for_test,
     is_testing,
     queue_alias,
     queue_connection,
     to_address,
 )
+from leasekit.queue.tasks.children import add_once
 from leasekit.queue.tasks.task import find_parent
 from leasekit.queue.turn_to_add import wait_for_turn
 from leasekit.records.jobs.new_jobs import NewJob
+from leasekit.records.tasks.children import Parent, check_parent
+from leasekit.records.tasks.sql import HAS_JOB
 from leasekit.sql import adding
 from leasekit.sql.adapters.for_django import DjangoAdapter
 from leasekit.tasks import Task, Tasks
@@ -53,10 +59,15 @@ class DjangoTask(Task[..., Any]):
     """A task of the app."""
 
     def _add(self, job: NewJob) -> str:
-        connection = queue_connection()
-        is_child = find_parent(job) and not _has_own_transaction(connection)
-        if is_child or self._has_other_connection():
+        if self._has_other_connection():
             return super()._add(job)
+        connection = queue_connection()
+        if self._connection is None:
+            parent, is_in_transaction = find_parent(job), _has_own_transaction(connection)
+            if parent and is_in_transaction:
+                return add_once(parent, job.options, self._database.find(), _insert_child)
+            if (parent or find_temporary_queue()) and not is_in_transaction:
+                return super()._add(job)
         try:
             _insert(connection, job)
         except SynchronousOnlyOperation:  # the caller is a coroutine
@@ -108,6 +119,15 @@ def _insert(connection: Connection, job: NewJob) -> None:
     blocks = connection.atomic_blocks
     if not options.delay_ms and (must_commit or (blocks and not is_for_test(blocks[0]))):
         connection.on_commit(announce)
+
+
+def _insert_child(session: Session, parent: Parent, child: NewJob) -> None:
+    """Do what `add_child` does, in the caller's transaction. A lock would stall the renewal."""
+    check_parent(session, parent)
+    connection = queue_connection()
+    if not execute(connection, HAS_JOB, {"name": child.name}):
+        _insert(connection, child)
+        execute(connection, *parent.link_child(child.name))
 
 
 def _find_schema(adapter: DjangoAdapter, connection: Connection) -> str:

@@ -23,6 +23,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 from django.utils.module_loading import autodiscover_modules, import_string
 
+from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 from leasekit.backends.urls import locate_pooled
 from leasekit.django import database, tasks
 from leasekit.django.results import (
@@ -64,14 +65,17 @@ class Backend(BaseTaskBackend):
         "OPTIONS": {"limit": 600, "shop.tasks.clean_up": {"attempts": 3, "cron": "@daily"}}
 
     A task with one attempt does not start twice, unless it raises `Retry`, finds its fence locked
-    or is retried by an operator. After SIGTERM, its worker lets it finish, even beyond `grace`. If
-    Ctrl-C, a crash or a database outage cuts it short, it has failed.
+    or is retried by an operator. After SIGTERM, its worker lets it finish, even beyond `grace`. It
+    has failed if Ctrl-C or a crash cuts it short. If it returns during a database outage, it has
+    succeeded, even if `held.lost` is set.
 
     A worker serves the queues in `QUEUES` and those that its tasks name. Any other needs `--queue`.
     A job's payload is `{"args": [...], "kwargs": {...}}`, and its task is the dotted path.
     The ID of a result ends as the name of its job does. A job that was cancelled or is unknown
     counts as failed, and `get_result` finds a job until `keep` removes it. The worker sends
     `task_finished` after it has recorded the last attempt, so a receiver delays its other jobs.
+    If a stalled worker completes a job that another has given up, the signal comes again. A job
+    that `unique` has absorbed gets neither that nor `task_started`.
     """
 
     supports_async_task = supports_defer = supports_get_result = supports_priority = True
@@ -186,7 +190,12 @@ def _read_as_worker(name: str) -> DjangoResult | None:
 
 def _run(held: Held, args: Sequence[Any], kwargs: Any, *, must_run_once: bool) -> object:
     """Call the task. A coroutine function gets an event loop of its own."""
-    result = cast(DjangoResult, _read_as_worker(held.name))
+    try:
+        result = cast(DjangoResult, _read_as_worker(held.name))
+    except DATABASE_ERRORS as error:
+        if not is_transient(error):
+            raise
+        raise Deferred(reason="the database is unavailable") from error
     stop = gate_of(held).stop
     if stop.is_interrupted:
         raise Deferred(reason="its worker is stopping")

@@ -9,7 +9,7 @@ from django.core import checks
 from django.core.management import get_commands
 from django.db import connections, router
 
-from leasekit.django.database import queue_alias, queue_connection
+from leasekit.django.database import queue_alias
 from leasekit.sql import TABLES
 from leasekit.sql.adapters.base import ENGINES
 
@@ -28,7 +28,7 @@ def check_setup(**_: object) -> list[checks.CheckMessage]:
 
 
 def _list_problems() -> Iterator[checks.CheckMessage]:
-    connection = queue_connection()
+    connection = connections[queue_alias()]
     if connection.vendor not in ENGINES:
         message = (
             f"The queue cannot be in {connection.alias!r}, a {connection.display_name} database."

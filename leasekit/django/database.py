@@ -25,6 +25,13 @@ UNREACHABLE: Final = (
     "call leasekit.django.testing.run_jobs, or else use TransactionTestCase and, on SQLite, set "
     "NAME in the TEST entry of DATABASES"
 )
+NOT_SWITCHED: Final = (
+    "the test runner has not replaced the queue's database {0!r}; list it in the test's "
+    "`databases` and, if a migration adds a job, set DEPENDENCIES in the TEST entries: to [] for "
+    "that database, and to [{0!r}] for the default one"
+)
+
+original_names: Final[dict[str, object]] = {}  # the NAME of each alias, before a test replaces it
 
 type Connection = Any  # an item of `connections`, whose stubs lack much of what each engine has
 
@@ -36,7 +43,16 @@ def queue_alias() -> str:
 
 def queue_connection() -> Connection:
     """Return the calling thread's connection to that database."""
-    return connections[queue_alias()]
+    alias = queue_alias()
+    is_behind = alias != DEFAULT_DB_ALIAS and _is_replaced(DEFAULT_DB_ALIAS)
+    if is_behind and is_testing() and not _is_replaced(alias):
+        raise RuntimeError(NOT_SWITCHED.format(alias))
+    return connections[alias]
+
+
+def _is_replaced(alias: str) -> bool:
+    name = connections.settings[alias]["NAME"]
+    return bool(name != original_names.get(alias, name))
 
 
 def queue_url() -> str:
@@ -58,7 +74,7 @@ def queue_url() -> str:
     connection = queue_connection()
     if is_testing():  # the runner blocks this call unless it has switched to a test database
         with suppress(SynchronousOnlyOperation, DatabaseError):
-            connection.ensure_connection()
+            connection.cursor().close()
     address = to_address(connection)
     if address == IN_MEMORY or any(map(is_for_test, connection.atomic_blocks)):
         raise RuntimeError(UNREACHABLE)

@@ -10,7 +10,15 @@ import leasekit.sql
 from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.pool import close_handles
 from leasekit.backends.urls import locate
-from leasekit.django.database import IN_MEMORY, Connection, execute, queue_alias, to_address
+from leasekit.django.database import (
+    IN_MEMORY,
+    Connection,
+    execute,
+    is_testing,
+    original_names,
+    queue_alias,
+    to_address,
+)
 from leasekit.queue.api import add
 from leasekit.records.events.sql import EVENT_TABLE
 from leasekit.records.jobs.sql import RESET
@@ -27,8 +35,21 @@ def create_tables(using: str, **_: object) -> None:
         return
     if using == queue_alias():
         _create_queue(connection)
+    elif is_testing() and _has_server_database_of_queue(connection):
+        twin = connections[queue_alias()].copy()  # the runner migrates only one of the two
+        twin.settings_dict["NAME"] = connection.settings_dict["NAME"]
+        _create_queue(twin)
     if using in (queue_alias(), DEFAULT_DB_ALIAS):  # `fence` needs them beside the models
         leasekit.sql.create_tables(connection)
+
+
+def _has_server_database_of_queue(connection: Connection) -> bool:
+    def identify(each: Connection) -> tuple[object, ...]:
+        host, port = each.settings_dict["HOST"], each.settings_dict["PORT"]
+        return each.vendor, host, port, original_names.get(each.alias)
+
+    is_same = identify(connection) == identify(connections[queue_alias()])
+    return is_same and connection.vendor == "postgresql"
 
 
 def _create_queue(connection: Connection) -> None:

@@ -32,13 +32,13 @@ from leasekit.testing.single_attempt import TTL_SECONDS, ErrorCollector
 __all__ = ["run_jobs"]
 
 KEYS: Final = {  # of the tables to copy; an event is never changed, and has only its number
-    QUEUE_TABLE: "name",
-    "lease": "resource",
-    "sink": "resource",
-    "leases_effect": "name, step",
-    "leases_generation": "name",
-    "leases_installation": "only_row",
-    "leases_event": None,
+    QUEUE_TABLE: ("name",),
+    "lease": ("resource",),
+    "sink": ("resource",),
+    "leases_effect": ("name", "step"),
+    "leases_generation": ("name",),
+    "leases_installation": ("only_row",),
+    "leases_event": (),
 }
 
 type _Fields = frozendict[str, Any]  # a row, by column
@@ -52,8 +52,9 @@ def run_jobs() -> dict[str, Any]:
         self.assertEqual(len(mail.outbox), 1)
 
     The real worker runs them one at a time. A task's `on_commit` callbacks run when it ends, if
-    the test's transaction has held them back. No schedule adds a job. In a test that is a
-    coroutine, await `sync_to_async(run_jobs)()`.
+    the test's transaction has held them back. A job that a task adds inside an `atomic` block
+    reaches the worker only after the other due jobs have run. No schedule adds a job. In a test
+    that is a coroutine, await `sync_to_async(run_jobs)()`.
 
     Returns:
         The result of each job that this call has completed, by the job's name.
@@ -98,27 +99,39 @@ def _run_on_copy(queues: list[str], errors: ErrorCollector) -> dict[str, Any]:
                 _TestWorker(catalog, path, queues, errors).work(None)
             finally:
                 close_handles(path)
-            changed = {table: _list_rows(file.cursor(), table, copied[table]) for table in KEYS}
-        for table, rows in changed.items():
-            _store_rows(django_cursor, "%s", table, rows)
-    done = (job for job in changed[QUEUE_TABLE] if job["state"] == "done")
+            final = {table: _list_rows(file.cursor(), table) for table in KEYS}
+        for table in KEYS:
+            _delete_rows(django_cursor, table, _subtract(copied[table], final[table]))
+            _store_rows(django_cursor, "%s", table, _subtract(final[table], copied[table]))
+    changed = _subtract(final[QUEUE_TABLE], copied[QUEUE_TABLE])
+    done = (job for job in changed if job["state"] == "done")
     return {job["name"]: values.decode("the result", job["result"]) for job in done}
 
 
-def _list_rows(cursor: Any, table: str, known: Sequence[_Fields] = ()) -> list[_Fields]:
-    """Return the rows that are not known, without the numbers that each database assigns."""
+def _subtract(rows: Sequence[_Fields], others: Sequence[_Fields]) -> list[_Fields]:
+    return list(filterfalse(set(others).__contains__, rows))
+
+
+def _list_rows(cursor: Any, table: str) -> list[_Fields]:
+    """Return the rows, without the numbers that each database assigns."""
     cursor.execute(f"SELECT * FROM {table} ORDER BY 1")
     columns = [each[0] for each in cursor.description]
     rows = (zip(columns, row, strict=True) for row in cursor.fetchall())
-    fields = (frozendict(each for each in row if each[0] != "number") for row in rows)
-    return list(filterfalse(set(known).__contains__, fields))
+    return [frozendict(each for each in row if each[0] != "number") for row in rows]
+
+
+def _delete_rows(cursor: Any, table: str, rows: Sequence[_Fields]) -> None:
+    condition = " AND ".join(f"{column} = %s" for column in KEYS[table])
+    for row in rows if condition else ():
+        cursor.execute(f"DELETE FROM {table} WHERE {condition}", [*map(row.get, KEYS[table])])
 
 
 def _store_rows(cursor: Any, placeholder: str, table: str, rows: Sequence[_Fields]) -> None:
     for row in rows:
         columns, placeholders = ", ".join(row), ", ".join([placeholder] * len(row))
         updates = ", ".join(f"{column} = excluded.{column}" for column in row)
-        upsert = f"ON CONFLICT ({KEYS[table]}) DO UPDATE SET {updates}" if KEYS[table] else ""
+        key = ", ".join(KEYS[table])
+        upsert = f"ON CONFLICT ({key}) DO UPDATE SET {updates}" if key else ""
         insert = f"INSERT INTO {table} ({columns}) VALUES ({placeholders}) {upsert}"
         cursor.execute(insert, [*row.values()])
 

@@ -8,7 +8,7 @@ Each lease is renewed every third of its TTL. When a renewal does not succeed:
   retried for one more TTL. After that, the work is cancelled with the database's error. Leases
   whose rows are locked are tried in turn, so with several of them the cancellation comes later.
 - If a fenced transaction of this process has the database's write lock, the renewal is retried for
-  as long as that lasts.
+  as long as that lasts. With the Django app, any `atomic` block counts.
 - If the reply to claiming it again is lost, the thread cannot tell its own new epoch from a
   takeover, and cancels the work with `LeaseLost`. A queue worker then requeues the job.
 - If the thread itself fails, the work of every lease is cancelled with that exception.
@@ -25,7 +25,7 @@ from leasekit.backends.base import Backend, clock
 from leasekit.backends.lazy_session import LazySession
 from leasekit.backends.outage import OutageView
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
-from leasekit.backends.sqlite.own_lock import find_own_lock
+from leasekit.backends.sqlite.own_lock import is_locked_by_process
 from leasekit.holds.lease_client import LeaseClient
 from leasekit.records.leases import grants
 from leasekit.util.suspension import prevent_suspension
@@ -90,7 +90,7 @@ class _Renewal:
         self._outage.note_error(error)
         if isinstance(error, LeaseLost):
             self.give_up(error)
-        elif find_own_lock(self._backend):  # so nobody can take over
+        elif is_locked_by_process(self._backend):  # so nobody can take over
             self._retry_after_expiry = None
             self.client.stop.is_database_unavailable = False
             self.postpone()

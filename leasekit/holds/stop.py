@@ -55,7 +55,7 @@ class StopRecord:
             such as the one that prevented renewal.
         is_interrupted: Whether a stopping worker has set `lost`. It still renews the leases.
         must_run_once: Whether a job's code has started and expects no second attempt, as a task of
-            `django.tasks` does. A stopping worker lets it finish, and an outage fails it.
+            `django.tasks` does. Neither a shutdown nor an outage then requeues it.
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
         unfinished: Why the work has not succeeded, even if the user's code has returned.

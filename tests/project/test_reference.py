@@ -155,6 +155,7 @@ class ReferenceTest(CommandTest):
         page = read_page("reference/cli.md")
         self.assertEqual({*map(int, re.findall(r"(?m)^\| (\d+) \|", page))}, {0, 1, *ExitStatus})
         variables = {text for text in string_literals() if re.fullmatch(r"LEASES?_[A-Z_]+", text)}
+        variables.remove("LEASES_DATABASE")  # which is a setting of Django
         self.assertEqual({name for name in first_column(page) if "LEASE" in name}, variables)
 
     @slow

@@ -64,6 +64,8 @@ class OwnLock:
 
 
 own_locks: Final = set[OwnLock]()
+# Each takes a real path, and says whether a framework's transaction has that lock without a fence.
+framework_locks: Final = set[Callable[[str], bool]]()
 _latest: Final[ContextVar[object]] = new_variable("own_lock", None)
 
 
@@ -73,6 +75,14 @@ def find_own_lock(backend: Backend) -> OwnLock | None:
         return None
     path = os.path.realpath(backend.address)
     return next((each for each in own_locks.copy() if each.is_on(path)), None)
+
+
+def is_locked_by_process(backend: Backend) -> bool:
+    """Return whether any known transaction of this process has the lock of a database."""
+    if find_own_lock(backend):
+        return True
+    checks = () if backend.is_server else framework_locks.copy()
+    return any(has_lock(os.path.realpath(backend.address)) for has_lock in checks)
 
 
 def has_own_lock(backend: Backend, *, is_async: bool = False) -> bool:

@@ -11,6 +11,7 @@ import heapq
 import json
 import threading
 from collections import defaultdict
+from collections.abc import Callable
 from functools import partial
 
 from leasekit.backends.base import Session
@@ -51,7 +52,12 @@ class _Children:
             heapq.heappush(self._unused[call], number)
 
 
-def add_once(gate: WriteGate, options: JobOptions, db: Database) -> str:
+def add_once(
+    gate: WriteGate,
+    options: JobOptions,
+    db: Database,
+    store: Callable[[Session, Parent, NewJob], None] = add_child,
+) -> str:
     """Add a child of the work behind `gate`, unless an earlier attempt has. Return its name."""
     task, backend = options.task or "", locate_pooled(db)
     if not has_lease_of(gate, backend):
@@ -70,7 +76,7 @@ def add_once(gate: WriteGate, options: JobOptions, db: Database) -> str:
     def add(session: Session) -> str:
         parent = children.parent = children.parent or read_parent(session, caller_of(gate))
         child = NewJob(parent.name_child(task, call, number), options)
-        add_child(session, parent, child)
+        store(session, parent, child)
         return child.name
 
     try:

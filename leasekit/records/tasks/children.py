@@ -34,12 +34,24 @@ class Parent(NamedTuple):
         digest = self.scope.operation_id(f"child {number} of {call_digest}")
         return generated_names.child_name(task, self.added_at, digest)
 
+    def link_child(self, name: str) -> Query:
+        """Return the statement that keeps a new child until its parent is done."""
+        link = {"name": name, "parent": self.caller.name, "generation": self.scope.generation}
+        return sql.SET_PARENT, link
+
 
 def read_parent(session: Session, caller: Caller) -> Parent:
     """Read what names an attempt's children."""
     scope = read_scope(session, caller.name)
     (rows,) = session.read((sql.GET_ADDED_AT, {"name": caller.name})).results
     return Parent(caller, scope, rows[0][0] if rows else 0)
+
+
+def check_parent(session: Session, parent: Parent) -> None:
+    """Raise LeaseLost if the parent's attempt is stale. Unlike `add_child`, this locks nothing."""
+    name = parent.caller.name
+    ((row,),) = session.read((step_sql.GET_STEP, {"name": name, "step": ""})).results
+    check_is_current(parse_step(name, row), parent.caller)
 
 
 def add_child(session: Session, parent: Parent, child: NewJob) -> None:
@@ -54,8 +66,7 @@ def add_child(session: Session, parent: Parent, child: NewJob) -> None:
             recorder.add(transaction, [event])
             return event, False
         insert_job(transaction, child)
-        link = {"name": child.name, "parent": caller.name, "generation": parent.scope.generation}
-        transaction.execute(sql.SET_PARENT, link)
+        transaction.execute(*parent.link_child(child.name))
         return None, not (options.delay_ms or has_backlog)
 
     of_parent: Parameters = {"name": caller.name, "step": ""}

@@ -74,6 +74,17 @@ for call in task.add, lambda: add("plain", db="site.sqlite3"):
         except sqlite3.OperationalError as error:
             print(error)
 """
+TEST_OF_ALL_DATABASES = f"""{IMPORTS}
+from django.test import TestCase
+from leasekit.django.testing import run_jobs
+
+class AliasTest(TestCase):
+    databases = "__all__"
+
+    def test_job(self):
+        name = note.add("text")
+        self.assertEqual(run_jobs()[name], "text")
+"""
 PRINT_SQLITE_OPTIONS = """
 from django.db import connections
 for each in connections.all():
@@ -206,6 +217,16 @@ class SQLiteTest(CommandCases, SiteTestCase):
         self.manage("leases", "work")
         self.assertEqual(self.list_notes(), ["echo (1,)"])
 
+    def test_block_that_outlasts_the_lease_does_not_stop_its_job(self):
+        self.manage("leases", "add", "long_block")
+        self.manage("leases", "work", "--ttl", "0.2")
+        self.assertEqual(self.list_notes(), ["stopped: False"])
+
+    def test_task_of_django_that_returns_in_an_outage_has_succeeded(self):
+        self.shell(f"{IMPORTS}\noutlast_outage.enqueue()")
+        self.manage("leases", "work", "--ttl", "0.2")
+        self.assertIs(result(list_jobs(db=self.queue)[0].name, db=self.queue), True)
+
     def test_older_wiring_names_the_remedy_for_its_own_lock(self):
         errors = re.findall(r"database is locked.*using\(connection=", self.shell(OLDER_WIRING))
         self.assertEqual(len(errors), 2)
@@ -239,6 +260,10 @@ import leases; leases.MANUAL_CHECKPOINTS = False""")
         self.manage("flush", "--no-input", "--database", "jobs")
         self.assertEqual(list_jobs(db=self.folder / "jobs.sqlite3"), [])
 
+    def test_app_can_be_loaded_on_an_event_loop(self):
+        self.program = sys.executable, "-c"
+        self.manage("import asyncio, django\nasync def load(): django.setup()\nasyncio.run(load())")
+
     def test_checks_name_their_remedies(self):
         commands = Path(self.folder, "leases_app/management/commands")
         commands.mkdir(parents=True)
@@ -270,6 +295,29 @@ class RunnersTest(RunnerTestCase):
         self.program = sys.executable, "-m", "pytest", "-p", "no:cacheprovider"
         self.assertRegex(self.manage("--no-migrations", "--pyargs", *CASES), r"[1-9]\d passed")
         self.assertIn("1 passed", self.manage("--pyargs", CASES[0], "-k", "WithoutDatabase"))
+
+    def test_other_alias_is_refused_until_the_runner_has_replaced_it(self):
+        self.add_settings("""
+DATABASES["jobs"], LEASES_DATABASE = DATABASES["default"].copy(), "jobs"
+from django.db.models.signals import post_migrate
+
+def add_job(**_):
+    from leasekit.django import tasks
+    tasks.task(name=f"migration {len(tasks._catalog.tasks)}")(lambda: None).add()
+
+post_migrate.connect(add_job)""")
+        self.assertIn("has not replaced", self.manage("test", "--no-input", CASES[0], status=1))
+        self.add_settings('DATABASES["jobs"]["TEST"] = {"DEPENDENCIES": []}')
+        self.add_settings('DATABASES["default"]["TEST"] = {"DEPENDENCIES": ["jobs"]}')
+        (self.folder / "test_alias.py").write_text(TEST_OF_ALL_DATABASES, "utf-8")
+        self.manage("test", "--no-input", "test_alias")
+
+    def test_other_alias_of_the_same_database_has_a_queue(self):
+        self.add_settings(
+            'DATABASES["jobs"], LEASES_DATABASE = DATABASES["default"].copy(), "jobs"'
+        )
+        (self.folder / "test_alias.py").write_text(TEST_OF_ALL_DATABASES, "utf-8")
+        self.assertIn("Ran 1 test", self.manage("test", "test_alias"))
 
     def test_run_that_creates_no_test_database(self):
         self.manage("test", f"{CASES[0]}.WithoutDatabaseTest")

@@ -12,13 +12,21 @@ from django.db import DatabaseError, connection, transaction
 from django.db.models.signals import post_save
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 
-from leasekit import EffectUnknown, JobConflict
+from leasekit import EffectUnknown, JobConflict, LeaseLost
 from leasekit.django import queue_url, tasks
 from leasekit.django.testing import run_jobs
 from leasekit.testing import check_replay
 
 from .models import Note, list_notes, write
-from .tasks import break_transaction, family, hide_failure, note, note_async
+from .tasks import (
+    add_after_cancel,
+    break_transaction,
+    family,
+    hide_failure,
+    note,
+    note_async,
+    replace_job,
+)
 
 
 class AddingCases:
@@ -97,6 +105,15 @@ class AddingCases:
             clock.return_value += 61 * 10**9
             self.assert_runs("delayed")
 
+    def test_task_can_cancel_and_forget_other_jobs(self):
+        replace_job.add(note.using(name="old").add("forgotten"))
+        self.assert_runs("replacement")
+
+    def test_stale_parent_adds_no_child_in_its_transaction(self):
+        add_after_cancel.add()
+        self.assertRaises(LeaseLost, run_jobs)
+        self.assert_runs()
+
     def test_only_due_jobs_run_and_the_last_job_is_left_behind(self):
         note.using(delay=3600).add("later")
         note.add("low")
@@ -167,5 +184,4 @@ class WithoutDatabaseTest(SimpleTestCase):
         forbidden = AssertionError, RuntimeError  # by Django, and by pytest-django
         self.assertRaises(forbidden, note.add, "text")
         self.assertRaises(forbidden, async_to_sync(note.add_async), "text")
-        if "test" not in connection.settings_dict["NAME"]:  # it has not switched
-            self.assertRaises(forbidden, queue_url)
+        self.assertRaises(forbidden, queue_url)

@@ -11,7 +11,9 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 from django.test import TestCase, override_settings
 from django.utils import timezone
 
+from leasekit import Retry, ServerBusy
 from leasekit.backends.base import worker_id
+from leasekit.django import backend
 from leasekit.django.testing import run_jobs
 
 from .models import Note, list_notes
@@ -100,6 +102,20 @@ class BackendTest(TestCase):
         started = [(signals.task_started, "RUNNING")] * 3
         ended = signals.task_finished, "SUCCESSFUL"
         self.assertEqual(received, [(signals.task_enqueued, "READY"), *started, ended])
+
+    def test_outage_before_the_start_uses_no_attempt(self):
+        echo.enqueue()
+        read, outages = backend._read_as_worker, [ServerBusy("the server is starting")]
+
+        def read_after_outage(name):
+            if outages:
+                raise outages.pop()
+            return read(name)
+
+        with mock.patch.object(backend, "_read_as_worker", read_after_outage):
+            self.assertRaises(Retry, run_jobs)
+            run_jobs()
+        self.assertEqual(list_notes(), ["echo ()"])
 
     def test_value_that_cannot_be_stored_is_a_failure(self):
         result = return_infinity.enqueue()

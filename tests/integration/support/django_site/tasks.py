@@ -1,15 +1,17 @@
 """Tasks of both kinds."""
 
 import os
+import sqlite3
 import time
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 from django.db import connection, transaction
 from django.tasks import task
 
-from leasekit import current, sql
-from leasekit.django import tasks
+from leasekit import cancel, current, forget, sql
+from leasekit.django import queue_url, tasks
 
 from .models import Note, write
 
@@ -31,8 +33,8 @@ def family(held, failures=0):
     note.add("child")
     with transaction.atomic():
         sql.fence(connection, held)
+        note.add("child in a transaction")
         if sql.record_once(connection, held, "once"):
-            note.add("child in a transaction")
             transaction.on_commit(partial(write, "callback"))
     if held.attempt <= failures:
         raise ValueError("the parent has failed")
@@ -42,6 +44,27 @@ def family(held, failures=0):
 def break_transaction():
     with connection.cursor() as cursor:
         cursor.execute("SELECT * FROM missing")
+
+
+@tasks.task(priority=1)
+def replace_job(name):
+    cancel(name, db=queue_url())
+    forget(name, db=queue_url())
+    note.using(name=f"new {name}").add("replacement")
+    cancel(note.using(name="cancelled").add("cancelled"), db=queue_url())
+
+
+@tasks.task(attempts=1)
+def long_block(held):
+    with transaction.atomic():
+        write(f"stopped: {held.lost.wait(2)}")
+
+
+@tasks.task
+def add_after_cancel(held):
+    cancel(held.name, db=queue_url())
+    with transaction.atomic():
+        note.add("child of a stale parent")
 
 
 @tasks.task
@@ -84,6 +107,13 @@ def wait_for_file():
     while not Path("continue").exists():
         time.sleep(0.01)
     return "finished"
+
+
+@task
+def outlast_outage():
+    with closing(sqlite3.connect(queue_url())) as other:
+        other.execute("BEGIN IMMEDIATE")
+        return current().lost.wait(20)
 
 
 @task
