@@ -35,9 +35,14 @@ def create_tables(using: str, **_: object) -> None:
         return
     if using == queue_alias():
         _create_queue(connection)
-    elif is_testing() and _has_server_database_of_queue(connection):
-        twin = connections[queue_alias()].copy()  # the runner migrates only one of the two
-        twin.settings_dict["NAME"] = connection.settings_dict["NAME"]
+    elif (
+        is_testing()
+        and not connection.in_atomic_block
+        and _has_server_database_of_queue(connection)
+    ):
+        twin = connections[queue_alias()]  # the runner migrates only one, and then does the same
+        twin.close()
+        twin.creation.set_as_test_mirror(connection.settings_dict)
         _create_queue(twin)
     if using in (queue_alias(), DEFAULT_DB_ALIAS):  # `fence` needs them beside the models
         leasekit.sql.create_tables(connection)
@@ -45,8 +50,9 @@ def create_tables(using: str, **_: object) -> None:
 
 def _has_server_database_of_queue(connection: Connection) -> bool:
     def identify(each: Connection) -> tuple[object, ...]:
-        host, port = each.settings_dict["HOST"], each.settings_dict["PORT"]
-        return each.vendor, host, port, original_names.get(each.alias)
+        options = each.settings_dict
+        names = original_names.get(each.alias), options["TEST"]["NAME"]
+        return each.vendor, options["HOST"], options["PORT"], names
 
     is_same = identify(connection) == identify(connections[queue_alias()])
     return is_same and connection.vendor == "postgresql"

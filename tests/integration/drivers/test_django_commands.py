@@ -85,6 +85,16 @@ class AliasTest(TestCase):
         name = note.add("text")
         self.assertEqual(run_jobs()[name], "text")
 """
+ADD_IN_MIGRATION = f"""
+from django.db.models.signals import post_migrate
+
+def add_job(**_):
+    from {SITE}.tasks import note
+    note.add("from a migration")
+
+post_migrate.connect(add_job)
+LEASES_DATABASE = "jobs"
+"""
 PRINT_SQLITE_OPTIONS = """
 from django.db import connections
 for each in connections.all():
@@ -297,31 +307,21 @@ class RunnersTest(RunnerTestCase):
         self.assertIn("1 passed", self.manage("--pyargs", CASES[0], "-k", "WithoutDatabase"))
 
     def test_other_alias_is_refused_until_the_runner_has_replaced_it(self):
-        self.add_settings("""
-DATABASES["jobs"], LEASES_DATABASE = DATABASES["default"].copy(), "jobs"
-from django.db.models.signals import post_migrate
-
-def add_job(**_):
-    from leasekit.django import tasks
-    tasks.task(name=f"migration {len(tasks._catalog.tasks)}")(lambda: None).add()
-
-post_migrate.connect(add_job)""")
+        self.add_settings('DATABASES["jobs"] = DATABASES["default"] | {"TEST": {"NAME": "test_b"}}')
+        self.add_settings(ADD_IN_MIGRATION)
         self.assertIn("has not replaced", self.manage("test", "--no-input", CASES[0], status=1))
-        self.add_settings('DATABASES["jobs"]["TEST"] = {"DEPENDENCIES": []}')
+        self.add_settings('DATABASES["jobs"]["TEST"]["DEPENDENCIES"] = []')
         self.add_settings('DATABASES["default"]["TEST"] = {"DEPENDENCIES": ["jobs"]}')
         (self.folder / "test_alias.py").write_text(TEST_OF_ALL_DATABASES, "utf-8")
         self.manage("test", "--no-input", "test_alias")
-
-    def test_other_alias_of_the_same_database_has_a_queue(self):
-        self.add_settings(
-            'DATABASES["jobs"], LEASES_DATABASE = DATABASES["default"].copy(), "jobs"'
-        )
-        (self.folder / "test_alias.py").write_text(TEST_OF_ALL_DATABASES, "utf-8")
-        self.assertIn("Ran 1 test", self.manage("test", "test_alias"))
 
     def test_run_that_creates_no_test_database(self):
         self.manage("test", f"{CASES[0]}.WithoutDatabaseTest")
 
 
 class PostgresRunnersTest(NewDatabaseMixin, RunnersTest):
-    pass
+    def test_other_alias_of_the_same_database_has_a_queue(self):
+        self.add_settings('DATABASES["jobs"] = DATABASES["default"].copy()')
+        self.add_settings(ADD_IN_MIGRATION)
+        (self.folder / "test_alias.py").write_text(TEST_OF_ALL_DATABASES, "utf-8")
+        self.assertIn("Ran 1 test", self.manage("test", "test_alias"))
