@@ -56,9 +56,12 @@ def add_once(
     gate: WriteGate,
     options: JobOptions,
     db: Database,
-    store: Callable[[Session, Parent, NewJob], None] = add_child,
+    store: Callable[[Session, Parent, NewJob], None] | None = None,
 ) -> str:
-    """Add a child of the work behind `gate`, unless an earlier attempt has. Return its name."""
+    """Add a child of the work behind `gate`, unless an earlier attempt has. Return its name.
+
+    `store` takes the place of `add_child`, to add the job in the caller's own transaction.
+    """
     task, backend = options.task or "", locate_pooled(db)
     if not has_lease_of(gate, backend):
         message = (
@@ -76,7 +79,7 @@ def add_once(
     def add(session: Session) -> str:
         parent = children.parent = children.parent or read_parent(session, caller_of(gate))
         child = NewJob(parent.name_child(task, call, number), options)
-        store(session, parent, child)
+        (store or add_child)(session, parent, child)
         return child.name
 
     try:

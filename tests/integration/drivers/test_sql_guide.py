@@ -62,6 +62,13 @@ class Payment(models.Model):
     invoice = models.TextField()
     amount = models.IntegerField()
 """
+DJANGO_MIGRATION = """
+from django.db import migrations
+from leasekit.sql import DDL
+
+class Migration(migrations.Migration):
+    operations = [{}]
+"""
 DJANGO_TESTS = """
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
@@ -223,13 +230,12 @@ class SQLGuideTest(CommandTest):
                 self.check_import(partial(store_payments, url), reader)
 
     def test_django_with_the_documented_migration(self):
-        (link,) = re.findall(r"\]\((\S+_fence\.py)\)", (ROOT / PAGE).read_text("utf-8"))
-        migration = (ROOT / PAGE).parent.joinpath(link).read_text("utf-8")
+        (operation,) = re.findall(r"`(migrations\.RunSQL.*?)`", (ROOT / PAGE).read_text("utf-8"))
         for name, source in {
             "shop/__init__.py": "",
             "shop/models.py": DJANGO_MODELS,
             "shop/migrations/__init__.py": "",
-            "shop/migrations/0001_leases.py": re.sub(r" +dependencies = .*\n", "", migration),
+            "shop/migrations/0001_leases.py": DJANGO_MIGRATION.format(operation),
             "shop/tests.py": source_for_driver("Django") + DJANGO_TESTS,
         }.items():
             (self.folder / name).parent.mkdir(exist_ok=True)

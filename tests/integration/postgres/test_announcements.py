@@ -35,7 +35,7 @@ class PostgresTest(PostgresMixin, test_announcements.AnnouncementTest):
     def received(self, call):
         """Return how many notifications for the default queue a call sends."""
         with psycopg.connect(self.url, autocommit=True) as listener:
-            listener.execute(f"LISTEN {announcements._channel(self.schema, 'default')}")
+            listener.execute(f"LISTEN {announcements.channel_of(self.schema, 'default')}")
             call()
             return len(list(listener.notifies(timeout=0.1)))
 
