@@ -26,7 +26,6 @@ from leasekit.django.database import (
     Connection,
     execute,
     find_temporary_queue,
-    is_for_test,
     is_testing,
     queue_alias,
     queue_connection,
@@ -35,6 +34,7 @@ from leasekit.django.database import (
 from leasekit.queue.tasks.children import add_once
 from leasekit.queue.tasks.task import find_parent
 from leasekit.queue.turn_to_add import wait_for_turn
+from leasekit.queue.worker.django_connections import is_for_test
 from leasekit.records.jobs.new_jobs import NewJob
 from leasekit.records.tasks.children import Parent, check_parent
 from leasekit.records.tasks.sql import HAS_JOB

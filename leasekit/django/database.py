@@ -1,7 +1,6 @@
 """Find the queue in Django's settings, and run the library's SQL on Django's connection."""
 
 import os
-import re
 from contextlib import suppress
 from functools import cache
 from typing import Any, Final
@@ -17,7 +16,9 @@ from leasekit.backends.base import Parameters, Query, Row, Snapshot, clock
 from leasekit.backends.sqlite import backend as sqlite
 from leasekit.backends.urls import DB_VARIABLE
 from leasekit.holds.default_database import temporary_databases
+from leasekit.queue.worker.django_connections import is_for_test
 lazy from leasekit.backends.postgres import dialect as postgres
+lazy from leasekit.backends.postgres.urls import escape_option
 
 IN_MEMORY: Final = ":memory:"  # in place of an address
 UNREACHABLE: Final = (
@@ -86,11 +87,6 @@ def is_testing() -> bool:
     return hasattr(mail, "outbox")
 
 
-def is_for_test(block: object) -> bool:
-    """Return whether an `atomic` block is one of those in which `TestCase` runs a test."""
-    return getattr(block, "_from_testcase", False)
-
-
 def find_temporary_queue() -> str | None:
     """Return the queue of the test helper that is running a job, if one is."""
     path = os.environ.get(DB_VARIABLE)
@@ -120,7 +116,7 @@ def _to_server_url(connection: Connection) -> str:
     query = {key: parameters[key] for key in keywords if parameters.get(key) is not None}
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         options = query.get("options", os.environ.get("PGOPTIONS", ""))
-        query["options"] = f"{options} -c role={re.sub(r'[\\\s]', r'\\\g<0>', role)}".lstrip()
+        query["options"] = f"{options} -c role={escape_option(role)}".lstrip()
     return "postgresql://?" + urlencode(sorted(query.items()), quote_via=quote)
 
 

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import fields
 from datetime import datetime
+from functools import cache
 from typing import Any, Final
 
 from django.conf import settings
@@ -31,6 +32,7 @@ NO_EXCEPTION: Final = "leasekit.JobFailed"  # the error of a job that was cancel
 type DjangoResult = TaskResult[..., Any]
 
 
+@cache
 def to_id_prefix(task_name: str) -> str:
     """Return the start of the IDs of a task's results."""
     return f"{digest(task_name)[:12]}-"

@@ -44,6 +44,6 @@ def _note_connection(connection: Connection, **_: object) -> None:
 
 
 def _has_lock(path: str) -> bool:
-    """Without this, a job whose own block delays its renewal would be stopped and repeated."""
+    """Return whether a block of this process has a file's lock, so that no job is taken over."""
     blocks = (each for each in _locking.copy() if each.in_atomic_block)
     return any(os.path.realpath(to_address(each)) == path for each in blocks)

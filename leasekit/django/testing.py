@@ -71,7 +71,7 @@ def run_jobs() -> dict[str, Any]:
     import_project_tasks()
     errors, results = ErrorCollector(), dict[str, Any]()
     try:
-        while (queues := execute(queue_connection(), LIST_OPEN_QUEUES, {})) and not errors.first:
+        while not errors.first and (queues := execute(queue_connection(), LIST_OPEN_QUEUES, {})):
             if not (completed := _run_on_copy([queue for (queue,) in queues], errors)):
                 break
             results |= completed
@@ -100,11 +100,11 @@ def _run_on_copy(queues: list[str], errors: ErrorCollector) -> dict[str, Any]:
             finally:
                 close_handles(path)
             final = {table: _list_rows(file.cursor(), table) for table in KEYS}
+        changed = {table: _subtract(final[table], copied[table]) for table in KEYS}
         for table in KEYS:
             _delete_rows(django_cursor, table, _subtract(copied[table], final[table]))
-            _store_rows(django_cursor, "%s", table, _subtract(final[table], copied[table]))
-    changed = _subtract(final[QUEUE_TABLE], copied[QUEUE_TABLE])
-    done = (job for job in changed if job["state"] == "done")
+            _store_rows(django_cursor, "%s", table, changed[table])
+    done = (job for job in changed[QUEUE_TABLE] if job["state"] == "done")
     return {job["name"]: values.decode("the result", job["result"]) for job in done}
 
 

@@ -45,13 +45,18 @@ def to_libpq(url: str) -> str:
     return f"postgresql://{user}:{password}@{match['host']}/{database}?{query}"
 
 
+def escape_option(value: str) -> str:
+    """Return a value as the server reads it in the connection's `options`."""
+    return re.sub(r"[\\\s]", r"\\\g<0>", value)
+
+
 def to_url(conninfo: str, schema: str | None) -> str:
     """Return a URL that has the parameters of `conninfo`, and names the schema if there is one."""
     parameters = parse(conninfo)
     if schema is not None:
         is_plain = re.fullmatch("[a-z0-9_]+", schema)
         identifier = schema if is_plain else '"' + schema.replace('"', '""') + '"'
-        option = "-csearch_path=" + re.sub(r"[\\\s]", r"\\\g<0>", identifier)
+        option = "-csearch_path=" + escape_option(identifier)
         parameters["options"] = f"{effective_options(conninfo)['options']} {option}".lstrip()
 
     def take(name: str, prefix: str = "") -> str:

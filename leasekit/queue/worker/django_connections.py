@@ -89,6 +89,11 @@ class SharedDjangoConnections:
             await import_module("asgiref.sync").sync_to_async(_close_broken)()
 
 
+def is_for_test(block: object) -> bool:
+    """Return whether an `atomic` block is one of those in which `TestCase` runs a test."""
+    return getattr(block, "_from_testcase", False)
+
+
 def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
     """Return a check of whether the open `atomic` block will discard the writes that follow.
 
@@ -97,7 +102,7 @@ def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
     """
     depth, has_writes = len(wrapper.savepoint_ids), False
     outer_calls = enclosing_calls.get()  # which run the worker itself
-    is_test = all(getattr(block, "_from_testcase", False) for block in wrapper.atomic_blocks)
+    is_test = all(map(is_for_test, wrapper.atomic_blocks))
 
     def execute(call: Callable[..., object], statement: object, *arguments: object) -> object:
         nonlocal has_writes

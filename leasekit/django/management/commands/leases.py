@@ -1,10 +1,8 @@
 """`manage.py leases`: the `leases` command, with the project's database and tasks."""
 
 import argparse
-import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from contextlib import redirect_stderr, redirect_stdout
 from typing import Any
 
 from django.core.management import BaseCommand, CommandError
@@ -14,6 +12,7 @@ from leasekit.backends.urls import DB_VARIABLE
 from leasekit.cli.options import default_tasks
 from leasekit.django.database import queue_url
 from leasekit.django.discovery import import_project_tasks
+from leasekit.util.environment import setting_variables
 from leasekit.util.shell import program
 
 
@@ -52,7 +51,7 @@ class Command(BaseCommand):
         with redirect_stdout(sys.stderr):  # scripts read the subcommand's output
             import_project_tasks()
         with (
-            _default_database(queue_url()),
+            setting_variables({DB_VARIABLE: queue_url()}),  # because --db refuses a password
             default_tasks.set("leasekit.django:tasks"),
             redirect_stdout(options.get("stdout") or sys.stdout),  # from `call_command`
             redirect_stderr(options.get("stderr") or sys.stderr),
@@ -62,16 +61,3 @@ class Command(BaseCommand):
             sys.exit(status)
         if status:
             raise CommandError(f"leases exited with status {status:d}", returncode=status)
-
-
-@contextmanager
-def _default_database(db: str) -> Iterator[None]:
-    """Set $LEASES_DB, because --db refuses a password."""
-    previous = os.environ.get(DB_VARIABLE)
-    os.environ[DB_VARIABLE] = db
-    try:
-        yield
-    finally:
-        os.environ.pop(DB_VARIABLE, None)
-        if previous is not None:
-            os.environ[DB_VARIABLE] = previous
