@@ -182,6 +182,10 @@ print(result.status, result.attempts, *(each.exception_class.__name__ for each i
 
 
 class PostgresTest(CommandCases, NewDatabaseMixin, SiteTestCase):
+    def test_check_requires_psycopg_3(self):
+        source = "from leasekit.django import checks; checks.find_spec = lambda name: None"
+        self.assertIn("E003", self.shell(f"{source}; print(checks.check_setup())"))
+
     def test_url_has_the_settings_of_the_connection(self):
         password, options = "p@ss/ w+rd&=?#%ü", {"sslmode": "require", "options": "-c a=b"}
         settings = {"NAME": "my shop", "USER": "a@b", "PASSWORD": password, "HOST": "/run/a socket"}
@@ -219,6 +223,7 @@ class SQLiteTest(CommandCases, SiteTestCase):
         subprocess.run(suggestion, shell=True, check=True, cwd=self.folder, env=self.environment)
         self.assertEqual(status(db=self.queue).jobs[0].state, "waiting")
         self.assertIn("leases SUBCOMMAND", self.manage("leases", "--help", settings))
+        self.assertRegex(self.manage("leases", "--version", settings), r"^leases \d")
 
     def test_task_of_another_backend_can_be_sent_to_this_one(self):
         immediate = {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend", "QUEUES": []}

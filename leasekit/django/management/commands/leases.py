@@ -39,12 +39,12 @@ class Command(BaseCommand):
         given, arguments = parser.parse_known_args(argv[2:])
         own = [f"--{name}={value}" for name, value in vars(given).items() if isinstance(value, str)]
         own += ["--skip-checks"] if given.skip_checks else []
-        if arguments[:1] in (["-h"], ["--help"]):
-            return self.print_help(*argv[:2])
+        if arguments[:1] in (["-h"], ["--help"], ["--version"]):  # which Django would answer
+            sys.exit(main(arguments[:1]))
         launcher = sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]  # python3 manage.py
         self._is_program = True
         with program.set((*launcher, "leases", *own)):
-            return super().run_from_argv([*argv[:2], *own, *arguments])
+            super().run_from_argv([*argv[:2], *own, *arguments])
 
     def handle(self, *args: str, **options: Any) -> None:
         """Run the subcommand, and exit with its status unless that is 0."""

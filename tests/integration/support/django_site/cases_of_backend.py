@@ -11,10 +11,11 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 from django.test import TestCase, override_settings
 from django.utils import timezone
 
-from leasekit import Retry, ServerBusy
+from leasekit import Retry, ServerBusy, current
 from leasekit.backends.base import worker_id
 from leasekit.django import backend
 from leasekit.django.testing import run_jobs
+from leasekit.holds.held import gate_of
 
 from .models import Note, list_notes
 from .tasks import describe, echo, echo_async, note, return_infinity
@@ -115,6 +116,19 @@ class BackendTest(TestCase):
         with mock.patch.object(backend, "_read_as_worker", read_after_outage):
             self.assertRaises(Retry, run_jobs)
             run_jobs()
+        self.assertEqual(list_notes(), ["echo ()"])
+
+    def test_stopping_worker_does_not_start_the_task(self):
+        echo.enqueue()
+        read = backend._read_as_worker
+
+        def read_during_shutdown(name):
+            gate_of(current()).stop.is_interrupted = True
+            return read(name)
+
+        with mock.patch.object(backend, "_read_as_worker", read_during_shutdown):
+            self.assertRaises(Retry, run_jobs)
+        run_jobs()
         self.assertEqual(list_notes(), ["echo ()"])
 
     def test_value_that_cannot_be_stored_is_a_failure(self):
