@@ -28,6 +28,7 @@ MAX_OVERTIME_SECONDS = 240  # for a slow machine to reach every required event
 MAX_PAUSE_SECONDS = 3 * SERVICE_TTL_SECONDS
 PAUSE_PROBABILITY = 0.3  # of one more pause, once the required takeover has happened
 CLIENT_FAULT_INTERVAL_SECONDS = 2.0
+MAX_UNSTARTED_JOBS = 16 * SLOTS  # until the required takeovers have happened
 # For a worker to react to SIGTERM. Ticks do not pass while the server restarts. Together they must
 # take less than the ten seconds after which `leases work` kills its command.
 MAX_UNCOUNT_TICKS = 200
@@ -78,6 +79,7 @@ class ServiceRound(StressRound):
             self._event(fault, role) for fault in CONSUMER_FAULTS for role in CONSUMER_ROLES
         )
         self._latest_epochs = Counter()  # by job, of the attempts that have started
+        self._added_jobs = set()
         self._stalled_attempts = {}  # the job and epoch, by consumer
         self._latest_claims = {}
         self._violations = []
@@ -163,8 +165,14 @@ class ServiceRound(StressRound):
                 self._missing.discard(self._event(record.operation, process.partition("-")[0]))
             for name, epoch, *_ in facts_of([record], "attempt"):
                 self._latest_epochs[name] = max(self._latest_epochs[name], epoch)
+            self._added_jobs.update(name for (name,) in facts_of([record], "added"))
             for attempt in facts_of([record], "stalled"):
                 self._stalled_attempts[process] = attempt
+
+    def _may_replace_client(self):
+        """Each new one adds a backlog, and under overload no takeover would fit in a pause."""
+        unstarted = self._added_jobs - self._latest_epochs.keys()
+        return len(unstarted) <= MAX_UNSTARTED_JOBS or not self._roles_without_takeover()
 
     def _sample_claims(self):
         """Log each consumer's live claims, as one snapshot of the database shows them."""
@@ -205,6 +213,7 @@ class ServiceRound(StressRound):
             yield from wait_seconds(self._random.uniform(0, CLIENT_FAULT_INTERVAL_SECONDS))
             yield from paused(worker, wait_seconds(self._random.uniform(0, 0.1)))
             yield from wait_seconds(self._random.uniform(0.5, 1.5) * CLIENT_FAULT_INTERVAL_SECONDS)
+            yield from wait_until(self._may_replace_client)
             if role == "shop" and (KILLED_ADD in self._missing or self._random.random() < 0.5):
                 yield from self._with_stalled_attempt(worker, self._kill_in_transaction)
             worker.kill()
