@@ -151,6 +151,7 @@ class StatusRow(NamedTuple):
     error_type: str | None
     epoch: int
     progress: str | None
+    lease_epoch: int | None
 
     def seconds_left(self, now: int) -> float | None:
         """Return `Job.seconds`."""

@@ -44,7 +44,7 @@ def format_workers(
     shown += lost[:MAX_LOST_WORKERS] if abbreviate else lost
     groups: dict[str, list[WorkerStatus]] = {}
     for worker in shown:
-        groups.setdefault(_describe_service(worker), []).append(worker)
+        groups.setdefault(describe_service(worker), []).append(worker)
     for heading, group in groups.items():
         yield from wrap(heading, "    ") if abbreviate else [heading]
         id_width = max(width_of(escape_unprintable(worker.id)) for worker in group)
@@ -52,12 +52,13 @@ def format_workers(
             start = (
                 f"  {pad(escape_unprintable(worker.id), id_width)}  {worker.state:{STATE_WIDTH}}"
             )
-            yield from format_row(start, _describe_worker(worker, now), abbreviate=abbreviate)
+            yield from format_row(start, describe_worker(worker, now), abbreviate=abbreviate)
     if omitted_count := len(workers) - len(shown):
         yield f"and {omitted_count:,} more that were lost earlier; use --json to list all"
 
 
-def _describe_service(worker: WorkerStatus) -> str:
+def describe_service(worker: WorkerStatus) -> str:
+    """Return which jobs the worker takes, as the heading of a group."""
     jobs = "plain jobs" if worker.tasks is None else _list_names("task", worker.tasks)
     return escape_unprintable(f"workers of {_list_names('queue', worker.queues)}, for {jobs}")
 
@@ -66,7 +67,8 @@ def _list_names(noun: str, names: Sequence[str]) -> str:
     return f"{noun}{'' if len(names) == 1 else 's'} {', '.join(names)}"
 
 
-def _describe_worker(worker: WorkerStatus, now: datetime) -> str:
+def describe_worker(worker: WorkerStatus, now: datetime) -> str:
+    """Return the facts that follow a worker's ID and state."""
     slots = "1 slot" if worker.slots == 1 else f"{worker.slots} slots"
     seen, age = _format_interval(worker.seen_at, now), _format_interval(worker.started_at, now)
     return escape_unprintable(f"seen {seen} ago, started {age} ago, {slots}, v{worker.version}")
@@ -80,17 +82,27 @@ def format_schedules(
     names = [name_task(each.task, each.queue) for each in schedules]
     name_width = max(map(width_of, names))
     for name, schedule in zip(names, schedules, strict=True):
-        expression = " ".join(filter(None, (schedule.expression, schedule.timezone)))
-        if schedule.next_at < now:
-            when = f"was due {_format_interval(schedule.next_at, now)} ago"
-        else:
-            when = f"next in {_format_interval(now, schedule.next_at)}"
-        text = escape_unprintable(f"{expression}, {when}, at {format_time(schedule.next_at)}")
+        text = describe_schedule(schedule, now)
         yield from format_row(f"  {pad(name, name_width)}", text, abbreviate=abbreviate)
         if schedule.skipped_at and schedule.skipped_by:
-            skip = f"    last skipped {format_time(schedule.skipped_at)}, for the unfinished run"
+            skip = f"    {describe_skip(schedule.skipped_at)}"
             run = escape_unprintable(schedule.skipped_by)
             yield from format_row(skip, run, " ", abbreviate=abbreviate)
+
+
+def describe_schedule(schedule: ScheduleStatus, now: datetime) -> str:
+    """Return a schedule's expression and its next time."""
+    expression = " ".join(filter(None, (schedule.expression, schedule.timezone)))
+    if schedule.next_at < now:
+        when = f"was due {_format_interval(schedule.next_at, now)} ago"
+    else:
+        when = f"next in {_format_interval(now, schedule.next_at)}"
+    return escape_unprintable(f"{expression}, {when}, at {format_time(schedule.next_at)}")
+
+
+def describe_skip(skipped_at: datetime) -> str:
+    """Return the words that precede the name of the run for which a time was skipped."""
+    return f"last skipped {format_time(skipped_at)}, for the unfinished run"
 
 
 def _format_interval(start: datetime, end: datetime) -> str:

@@ -14,9 +14,15 @@ lazy from leasekit.records.steps.stored_format import digest
 
 MAX_CAUSES: Final = 1000  # further ones are only counted
 MAX_NAMES_LENGTH: Final = 200  # characters in one command, unless its first name is longer
+MAX_FIRST_JOBS: Final = 20  # of a cause
 MAX_COMPARED_LENGTH: Final = 500  # characters of a reason
 KEYS_DIGEST_LENGTH: Final = 8  # hexadecimal digits
 RETRYING: Final = "to be retried"  # in place of the states "waiting" and "free again"
+DIFFERENT_ERRORS: Final = "their errors differ, so these jobs can need different answers"
+IF_DONE: Final = "if it took effect"
+IF_NOT_DONE: Final = "if it did not, and its worker is dead and no request is in flight"
+TO_CONTINUE: Final = "to continue"
+RESULT_HINT: Final = " (put its result after --done as JSON, if the job reads it)"
 # A word with a digit is usually an ID, a time or a size, but a status tells two causes apart.
 STATUS_OR_NUMBER: Final = re.compile(
     r"(?i)((?:status|errno|signal|code|error)\W{1,3}\d{1,5}\b|\b[45]\d\d\b(?![.-]\d))"
@@ -41,6 +47,7 @@ class Cause:
     key: CauseKey
     reason: str  # of the first job
     count: int = 0
+    first_jobs: list[Job] = field(default_factory=list)
     names: list[str] = field(default_factory=list)  # the first ones, which fit in a command
     names_length: int = 0
     intents: dict[str, UnknownEffect] = field(default_factory=dict)  # of all jobs, by their names
@@ -48,11 +55,22 @@ class Cause:
     def add(self, job: Job) -> None:
         """Count a job."""
         self.count += 1
+        if self.count <= MAX_FIRST_JOBS:
+            self.first_jobs.append(job)
         if self.names_length <= MAX_NAMES_LENGTH:
             self.names_length += len(quote(job.name)) + 1
             if self.names_length <= MAX_NAMES_LENGTH or not self.names:
                 self.names.append(job.name)
         self.intents.update((job.name, each) for each in job.effects if each.step == self.key.step)
+
+    def heading(self) -> str:
+        """Return the count, the state and the reason. The caller must escape control characters."""
+        return f"{self.count:,} {self.key.state}: {self.reason}"
+
+    def needs_only_retry(self) -> bool:
+        """Return whether `retry` repairs the jobs, without a decision about any of their steps."""
+        needs_review = self.reason.startswith((CONFLICT_PREFIX, DEPARTURE_PREFIX))
+        return self.key.state == "given up" and not (self.key.step or needs_review)
 
     def has_different_errors(self) -> bool:
         """Return whether the calls of an open step have failed in ways that the pattern masks."""
@@ -138,7 +156,7 @@ def suggest_repair(cause: Cause, filters: Sequence[str], db: str | None) -> list
         return [(prefix + condition, command) for condition, command in suggestions]
     if key.state != "given up":
         return []
-    if cause.reason.startswith((CONFLICT_PREFIX, DEPARTURE_PREFIX)):  # each job needs a review
+    if not cause.needs_only_retry():
         return [("", format_command("status", names, db=db))]
     if not is_partial:
         return [("", format_command("retry", names, db=db))]
@@ -173,9 +191,7 @@ def suggest_resolve(
         again = "if none did, and their workers are dead and no request is in flight"
         missing = "if the jobs can do without the results (or see `leases status NAME`)"
     else:
-        done = "if it took effect (put its result after --done as JSON, if the job reads it)"
-        again = "if it did not, and its worker is dead and no request is in flight"
-        missing = "to continue (put its result after --done as JSON, if the job reads it)"
+        done, again, missing = IF_DONE + RESULT_HINT, IF_NOT_DONE, TO_CONTINUE + RESULT_HINT
     if is_open:
         return [(done, resolve("--done")), (again, resolve("--again"))]
     return [(missing, resolve("--done"))]

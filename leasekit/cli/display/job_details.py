@@ -2,16 +2,12 @@
 
 import json
 from collections.abc import Iterator
-from functools import partial
 from typing import Final
 
 from leasekit.cli.display.activity import format_progress
-from leasekit.cli.display.causes import (
-    format_suggestions,
-    has_failed_without_result,
-    suggest_resolve,
-)
+from leasekit.cli.display.causes import format_suggestions
 from leasekit.cli.display.columns import format_duration, screen_size, shorten, width_of
+from leasekit.cli.display.repairs import Repair, list_repairs
 from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.job_status import LEASED_STATES, Job
@@ -20,19 +16,6 @@ from leasekit.util.shell import format_command
 from leasekit.util.text import escape_unprintable
 
 LABEL_WIDTH: Final = len("first error")
-OWED_ADVICE: Final = {
-    "--again": "if the code now makes the call outside any call or node that is recorded",
-    "--done": "if you have made the call yourself",
-    "--accept": "to let the work finish without the call",
-}
-ACCEPT_DEPARTURE_ADVICE: Final = (
-    "or accept the new path, whose calls then act in addition to the skipped ones"
-)
-SKIPPING_ADVICE: Final = (
-    "if the work skips or reorders steps on purpose, add held.allow_skipping(), or pass "
-    "--allow-skipping to every `leases effect`, and run it again; that would repeat a generated "
-    "step"
-)
 MAX_VALUE_LINES: Final = 3  # of a payload or result on a terminal
 MAX_SETTLED_STEPS: Final = 10  # on a terminal
 
@@ -40,9 +23,9 @@ MAX_SETTLED_STEPS: Final = 10  # on a terminal
 def format_job(job: Job, db: str | None, *, abbreviate: bool) -> Iterator[str]:
     """Yield the lines for a job that has details. `abbreviate` shortens large values."""
     details = job.details or Details()
-    fields = [("name", job.name), ("state", _describe_state(job))]
+    fields = [("name", job.name), ("state", describe_state(job))]
     if job.queue is not None:
-        fields += _list_job_fields(job)
+        fields += list_job_fields(job)
         label = "arguments" if job.task else "payload"
         fields.append((label, _format_value(job.arguments, abbreviate=abbreviate)))
         if details.result_error is not None:
@@ -50,22 +33,22 @@ def format_job(job: Job, db: str | None, *, abbreviate: bool) -> Iterator[str]:
         elif job.state == "done":
             fields.append(("result", _format_value(details.result, abbreviate=abbreviate)))
     elif job.state not in ("held", "done"):
-        fields.append(("outcome", _describe_outcome(details.outcome)))
+        fields.append(("outcome", describe_outcome(details.outcome)))
     if job.reason and not (details.last_error and details.last_error.detail == job.reason):
         fields.append(("reason", job.reason))
     yield from (_format_field(label, text) for label, text in fields)
     yield from _format_steps(details.steps, abbreviate=abbreviate)
-    yield from _format_errors(details.first_error, details.last_error)
+    yield from _format_errors(details)
     if details.history:
         yield from ("", "recent history")
         for event in details.history:
             line = escape_unprintable(f"  {_describe_event(event)}")
             yield shorten(line, screen_size()[0]) if abbreviate else line
-    for heading, suggestions in _list_repairs(job, details, db):
-        yield from ("", escape_unprintable(heading), *format_suggestions(suggestions))
+    for repair in list_repairs(job, details):
+        yield from _format_repair(job.name, repair, db)
 
 
-def _list_job_fields(job: Job) -> list[tuple[str, str]]:
+def list_job_fields(job: Job) -> list[tuple[str, str]]:
     """Return the labels and the texts of those that the job has."""
     holder = job.lock_holder
     fields = {
@@ -95,7 +78,8 @@ def _format_field(label: str, text: str) -> str:
     return f"{label:{LABEL_WIDTH}}  {escape_unprintable(text)}"
 
 
-def _describe_state(job: Job) -> str:
+def describe_state(job: Job) -> str:
+    """Return the state, with the attempts and the lease or the delay."""
     parts = [job.state]
     if job.queue is not None:
         parts.append("1 attempt" if job.attempts == 1 else f"{job.attempts} attempts")
@@ -108,7 +92,8 @@ def _describe_state(job: Job) -> str:
     return ", ".join(parts)
 
 
-def _describe_outcome(outcome: Event | None) -> str:
+def describe_outcome(outcome: Event | None) -> str:
+    """Return how the latest attempt of a hold has ended."""
     if outcome is None:
         return "none was recorded; its worker may have died or been paused"
     return f"{outcome.event} at {format_time(outcome.time)}: {outcome.detail}"
@@ -131,16 +116,27 @@ def _format_value(value: object, *, abbreviate: bool) -> str:
     return text
 
 
+def is_settled(step: StepStatus) -> bool:
+    """Return whether a step's own call has returned a result, so that a long list can omit it."""
+    return step.state == "done" and step.error is None and not step.supplied
+
+
+def describe_step(step: StepStatus) -> str:
+    """Return a step's state, with the number of its call."""
+    if step.owed:
+        return "owed"
+    return f"{step.state}, call {step.attempt}" + (", may be repeated" if step.repeat else "")
+
+
 def _format_steps(steps: tuple[StepStatus, ...], *, abbreviate: bool) -> Iterator[str]:
     settled_count = 0
     for step in steps:
-        if step.state == "done" and step.error is None and not step.supplied:
+        if is_settled(step):
             settled_count += 1
             if abbreviate and settled_count > MAX_SETTLED_STEPS:
                 continue
-        state = f"{step.state}, call {step.attempt}" + (", may be repeated" if step.repeat else "")
         yield from ("", _format_field("step", step.step), _format_field("  key", step.key))
-        yield _format_field("  state", "owed" if step.owed else state)
+        yield _format_field("  state", describe_step(step))
         if step.error is not None:
             yield _format_field("  error", step.error)
         elif step.reply:
@@ -152,84 +148,31 @@ def _format_steps(steps: tuple[StepStatus, ...], *, abbreviate: bool) -> Iterato
         yield f"and {settled_count - MAX_SETTLED_STEPS:,} more steps that are done; use --json"
 
 
-def _format_errors(first: Event | None, last: Event | None) -> Iterator[str]:
+def list_errors(details: Details) -> Iterator[tuple[str, Event, str | None]]:
+    """Yield the label, the event and the traceback of each error. No traceback comes twice."""
+    first, last = details.first_error, details.last_error
     if first is None or last is None:
         return
-    errors = {"error": last} if first == last else {"first error": first, "last error": last}
-    for label, error in errors.items():
+    if first != last:
+        yield "first error", first, None if first.traceback == last.traceback else first.traceback
+    yield "error" if first == last else "last error", last, last.traceback
+
+
+def _format_errors(details: Details) -> Iterator[str]:
+    for label, error, traceback in list_errors(details):
         yield from ("", _format_field(label, _describe_event(error)))
-        if error is last or error.traceback != last.traceback:
-            for line in error.traceback.split("\n") if error.traceback else ():
-                yield f"  {escape_unprintable(line)}"
+        for line in traceback.split("\n") if traceback else ():
+            yield f"  {escape_unprintable(line)}"
 
 
-def _list_repairs(
-    job: Job, details: Details, db: str | None
-) -> Iterator[tuple[str, list[tuple[str, str]]]]:
-    """Yield a heading and its suggestions for each thing that an operator can do now."""
-    if job.state in ("done", *LEASED_STATES):
-        return
-    can_retry = job.state in ("given up", "cancelled") and not job.effects
-    skipped = next((step for step in details.steps if step.skipped), None)
-    if skipped and (job.queue is None or job.state in ("given up", "cancelled", "unknown")):
-        yield SKIPPING_ADVICE, []
-        yield _suggest_after_departure(job, details, skipped, db)
-        can_retry = False  # not before the path is restored
-    has_tool_conflict = any(step.conflict and not step.reply for step in details.steps)
-    for step in details.steps:
-        is_open = step.state == "open" and (step.conflict or not step.repeat)
-        lacks_result = step.state == "done" and step.error is not None
-        if lacks_result and job.state == "given up" and not step.repeat:
-            can_retry &= not has_failed_without_result(job, step.step, step.error or "")
-        target = [job.name, step.step]
-        resolve = partial(format_command, "resolve", target, "--attempt", str(step.attempt), db=db)
-        if step.owed:
-            yield (
-                f"step {step.step!r} is owed, because the work has ended without its call",
-                [(advice, resolve(option)) for option, advice in OWED_ADVICE.items()],
-            )
-        elif is_open or lacks_result:
-            problem = "has an unknown outcome" if is_open else "took effect, but has no result"
-            suggestions = suggest_resolve([job.name], step.step, step.attempt, db, is_open=is_open)
-            yield f"step {step.step!r} {problem}", suggestions
-        elif step.conflict and step.state == "done":
-            if step.reply:
-                problem, advice = "has a reply that does not fit", "to continue as the reason says"
-            else:
-                problem = "was called with other arguments"
-                advice = "to continue with its recorded result, without another call"
-            yield f"step {step.step!r} {problem}", [(advice, resolve("--accept"))]
-        elif step.discardable and job.state != "waiting" and not has_tool_conflict:
-            command = resolve("--again")
-            advice = "if the agent has rejected it, to discard it and ask the model again"
-            yield f"no tool has acted on the reply of step {step.step!r}", [(advice, command)]
-        elif step.supplied:
-            command = resolve("--done", json.dumps(step.result))
-            yield f"to correct the result of step {step.step!r}, edit and run:", [("", command)]
-    if can_retry:
-        yield "to run it again:", [("", format_command("retry", [job.name], db=db))]
-
-
-def _suggest_after_departure(
-    job: Job, details: Details, step: StepStatus, db: str | None
-) -> tuple[str, list[tuple[str, str]]]:
-    """Return the repairs for work that has broken the replay rule, with the safe ones first."""
-    heading = f"the latest attempt has left the earlier path, and skipped step {step.step!r}"
-    restore = "restore the code and the inputs of the earlier path"
-    suggestions = []
-    has_open_step = any(each.state == "open" and not each.repeat for each in details.steps)
-    if has_open_step:
-        then = "before you run it again" if job.queue is None else "which requeues the job"
-        heading += f"; {restore}, and resolve each open step as shown below, {then}"
-    elif job.queue is None:
-        heading += f"; {restore}, and run it again"
-    else:
-        suggestions.append((f"{restore}, and then", format_command("retry", [job.name], db=db)))
-    if job.queue is not None and job.state != "cancelled":
-        cancel = format_command("cancel", [job.name], db=db)
-        suggestions.append(("or cancel the job, and finish its work by hand", cancel))
-    if not has_open_step:
-        options = "--attempt", str(step.attempt), "--accept"
-        accept = format_command("resolve", [job.name, step.step], *options, db=db)
-        suggestions.append((ACCEPT_DEPARTURE_ADVICE, accept))
-    return heading, suggestions
+def _format_repair(name: str, repair: Repair, db: str | None) -> Iterator[str]:
+    step, suggestions = repair.step, []
+    for remedy in repair.remedies:
+        if step and remedy.answer:
+            options = ["--attempt", str(step.attempt), f"--{remedy.answer}"]
+            options += [json.dumps(step.result)] if remedy.is_correction else []
+            command = format_command("resolve", [name, step.step], *options, db=db)
+        else:
+            command = format_command(remedy.action, [name], db=db)
+        suggestions.append((remedy.condition + remedy.hint, command))
+    yield from ("", escape_unprintable(repair.heading), *format_suggestions(suggestions))

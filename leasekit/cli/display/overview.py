@@ -8,6 +8,7 @@ from typing import Final
 
 from leasekit.cli.display.activity import format_row, format_schedules, format_workers, name_task
 from leasekit.cli.display.causes import (
+    DIFFERENT_ERRORS,
     Cause,
     find_causes,
     format_filters,
@@ -30,11 +31,13 @@ from leasekit.util.shell import format_command
 from leasekit.util.text import escape_unprintable
 from leasekit.util.times import from_unix_ms
 
+ATTENTION_SECONDS: Final = 10.0  # in place of --max-age, unless the command is a check
 MAX_ROWS: Final = 15  # in an abbreviated table
 MAX_LABEL_WIDTH: Final = 36  # in the counts; a longer label shifts the rest of its row
 MIN_FREE_LINES: Final = 12  # for the causes and the table, however many lines precede them
 GROUPED_KINDS: Final = "given up", "unknown"  # the causes account for these problems and states
 UNREADABLE: Final = "the {} cannot be read; `leases status --check` says why"
+NO_WORKERS: Final = "no workers are listed"
 STATE_ORDER: Final = (
     "running",
     "held",
@@ -82,15 +85,18 @@ def _format_counts(report: Report, *, abbreviate: bool) -> Iterator[str]:
     """Yield a row for each task, for the plain jobs of each queue, and for the holds."""
     rows = []
     for (queue, task), counts in report.groups().items():
-        if queue is None:
-            label = "holds"
-        else:
-            label = f"task {name_task(task, queue)}" if task else f"queue {queue}"
         listed = ", ".join(f"{count:,} {state}" for state, count in counts.items())
-        rows.append((escape_unprintable(label), listed))
+        rows.append((name_group(queue, task), listed))
     width = min(max((width_of(label) for label, _ in rows), default=0), MAX_LABEL_WIDTH)
     for label, listed in rows:
         yield from format_row(pad(label, width), listed, abbreviate=abbreviate)
+
+
+def name_group(queue: str | None, task: str | None) -> str:
+    """Return the label of a key of `Report.groups`."""
+    if queue is None:
+        return "holds"
+    return f"task {name_task(task, queue)}" if task else escape_unprintable(f"queue {queue}")
 
 
 def _format_activity(report: Report, health: HealthCheck, *, abbreviate: bool) -> Iterator[str]:
@@ -100,7 +106,7 @@ def _format_activity(report: Report, health: HealthCheck, *, abbreviate: bool) -
     elif health.workers is None:
         yield from ("", UNREADABLE.format("workers"))
     elif health.schedules or any(report.counts()[state] for state in OPEN_STATES):
-        yield from ("", "no workers are listed")
+        yield from ("", NO_WORKERS)
     if health.schedules:
         yield from ("", *format_schedules(health.schedules, now, abbreviate=abbreviate))
     elif health.schedules is None:
@@ -160,7 +166,7 @@ def _format_causes(report: Report, db: str | None, free_lines: float) -> Iterato
 
 def _describe_cause(cause: Cause, full_listing: str, *, abbreviate: bool) -> Iterator[str]:
     """Yield the reason and, for an open step, the keys to look for at the receiver."""
-    heading = escape_unprintable(f"{cause.count:,} {cause.key.state}: {cause.reason}")
+    heading = escape_unprintable(cause.heading())
     columns = screen_size()[0]
     if abbreviate and width_of(heading) > columns:
         first_line = truncate(heading, columns).rpartition(" ")[0]
@@ -169,7 +175,7 @@ def _describe_cause(cause: Cause, full_listing: str, *, abbreviate: bool) -> Ite
     else:
         yield heading
     if has_different_errors := cause.has_different_errors():
-        yield "  their errors differ, so these jobs can need different answers"
+        yield f"  {DIFFERENT_ERRORS}"
     if abbreviate and len(cause.intents) > 1:
         listed = "errors, and the keys" if has_different_errors else "keys"
         yield f"  `{full_listing}` lists the {listed} to look for at the receiver"

@@ -31,18 +31,13 @@ EventKind = StartingKind | EndingKind | StepKind | JobKind | OperatorKind
 
 STARTING_KINDS: Final = get_args(StartingKind)
 ENDING_KINDS: Final = get_args(EndingKind)
+OPERATOR_KINDS: Final = get_args(OperatorKind)
+FAILURE_KINDS: Final = "failed", "timed_out", "interrupted"
 # The events that say why an attempt did not succeed. A takeover stands for a worker that died.
-ERROR_KINDS: Final = "failed", "timed_out", "interrupted", "taken_over"
+ERROR_KINDS: Final = *FAILURE_KINDS, "taken_over"
+REJECTION_KINDS: Final = "rejected", "transaction_rejected", "effect_rejected"
 WARNING_KINDS: Final = frozenset(
-    (
-        "taken_over",
-        "rejected",
-        "transaction_rejected",
-        "effect_rejected",
-        "effect_unknown",
-        "given_up",
-        "unknown",
-    )
+    ("taken_over", *REJECTION_KINDS, "effect_unknown", "given_up", "unknown")
 )
 NO_EPOCH: Final = 0
 WHOLE_DATABASE: Final = ""  # in place of a name

@@ -7,7 +7,7 @@ keep running, although their work is not recorded.
 from typing import Final
 
 from leasekit.backends.base import RowUpdate, copy_grants
-from leasekit.records.events.model import ENDING_KINDS, ERROR_KINDS, STARTING_KINDS
+from leasekit.records.events.model import ENDING_KINDS, ERROR_KINDS, REJECTION_KINDS, STARTING_KINDS
 
 EVENT_TABLE: Final = "leases_event"
 RETENTION_TABLE: Final = "leases_retention"
@@ -159,6 +159,23 @@ LIST_ATTEMPTS: Final = f"""
 {{frequent}} {_SELECT} WHERE {_HAS_NAME} AND ({_IS_START} OR kind IN {ERROR_KINDS})
 ORDER BY {_ORDER_KEY}
 """
+
+# ---- The dashboard
+
+LIST_EARLIER: Final = f"""
+{_SELECT_CURRENT} AND {_ORDER_KEY} < {{before}} {_NEWEST_FIRST} LIMIT {{count}}
+"""
+# No index has the time, so these two can read the whole history.
+_IS_RECENT: Final = "recorded_at > {now} - {max_age_ms}"
+COUNT_BY_MINUTE: Final = f"""
+SELECT recorded_at / 60000, kind, count(*) FROM leases_event
+WHERE {_IS_RECENT} AND kind IN {("succeeded", *ERROR_KINDS)} GROUP BY 1, 2
+"""
+LIST_TAKEOVERS: Final = f"""
+{_SELECT} WHERE kind IN {("taken_over", *REJECTION_KINDS)} AND {_IS_RECENT}
+ORDER BY number DESC LIMIT {{count}}
+"""
+GET_OLDEST: Final = f"{_SELECT} ORDER BY number LIMIT 1"
 
 # ---- The starts and the ends of one name's calls
 

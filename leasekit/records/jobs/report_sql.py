@@ -68,7 +68,8 @@ _STATUS_COLUMNS: Final = f"""
 name, {_SHOWN_STATE}, attempts, due,
 CASE attempt_state WHEN 'uncounted' THEN lease.owner ELSE job.owner END,
 reason, reason_kind, queue, priority, lease.owner, deadline, {_DUE_SINCE},
-number, task, lock_name, parent, added_at, started_at, finished_at, error_type, job.epoch, progress
+number, task, lock_name, parent, added_at, started_at, finished_at, error_type, job.epoch, progress,
+lease.epoch
 """
 _JOB_STATUS: Final = f"SELECT {_STATUS_COLUMNS} {_FROM_JOBS}"
 _IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"
@@ -98,7 +99,7 @@ _HOLD_STATUS: Final = """
 SELECT resource,
     CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {now} THEN 'held' ELSE 'unknown' END,
     0, 0, NULL, NULL, NULL, NULL, 0, owner, deadline, NULL,
-    NULL, NULL, NULL, NULL, 0, 0, 0, NULL, 0, NULL
+    NULL, NULL, NULL, NULL, 0, 0, 0, NULL, 0, NULL, epoch
 FROM lease
 """
 _IS_HELD: Final = "(deadline > {now} AND result IS NULL)"
@@ -108,9 +109,8 @@ STATUS_OF_HELD_LEASES: Final = f"""
 {_HOLD_STATUS} WHERE {_IS_HELD}
 AND ({_IS_NAME} OR owner NOT IN (SELECT owner FROM lease WHERE {_IS_HELD} AND {_IS_NAME}))
 """
-STATUS_OF_LEASE: Final = (
-    f"{_HOLD_STATUS} WHERE resource = {{name}} AND (deadline > {{now}} OR result IS NOT NULL)"
-)
+STATUS_OF_ANY_LEASE: Final = _HOLD_STATUS + "WHERE resource = {name}"  # "unknown" if it has ended
+STATUS_OF_LEASE: Final = STATUS_OF_ANY_LEASE + " AND (deadline > {now} OR result IS NOT NULL)"
 STATUS_OF_UNKNOWN_HOLDS: Final = f"""
 {_HOLD_STATUS} WHERE NOT {_IS_HELD} AND resource IN (SELECT intent.name {FROM_OPEN_INTENTS})
 """
@@ -130,6 +130,7 @@ LIST_STEPS: Final = f"""
 SELECT name, step, (SELECT fence FROM sink WHERE resource = name), {EFFECT_COLUMNS}
 FROM leases_effect AS effect WHERE state <> 'forgotten' AND name IN
 """
+GET_STEP_STATUS: Final = LIST_STEPS + "({name}) AND step = {step}"
 STEP_ORDER: Final = "ORDER BY epoch, step"
 LIST_BINDINGS: Final = f"""
 SELECT step, CASE WHEN state = 'open' AND {HAS_NO_CALL} THEN 'cleared' ELSE state END,

@@ -22,6 +22,9 @@ _ATTEMPT_STATES: Final = {None: AttemptState.ENDED} | {each: each for each in At
 _REASON_KINDS: Final = {None: ReasonKind.OTHER} | {each: each for each in ReasonKind}
 _JOB_QUERIES: Final = [f"{{frequent}} {each}" for each in (sql.LOCK_JOB, sql.GET_LEASE_AND_SINK)]
 
+# Runs once a transaction has locked a name, and can raise an exception to keep it from any change.
+Precondition = Callable[[Transaction], None]
+
 
 def transact[Result](
     session: Session, queries: list[Query], apply: Callable[[Transaction], Result]

@@ -13,7 +13,7 @@ from leasekit.records.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
 from leasekit.records.events.recorder import recorder_for
 from leasekit.records.jobs import report_sql, sql
 from leasekit.records.jobs.outcomes import JobResult
-from leasekit.records.jobs.rows import Changes, parse_job, transact
+from leasekit.records.jobs.rows import Changes, Precondition, parse_job, transact
 from leasekit.records.steps import resolutions, stored_format, transitions
 from leasekit.records.steps import sql as step_sql
 from leasekit.records.steps.compare_and_swap import expect_step, swap_step, to_parameters
@@ -152,7 +152,12 @@ def set_call_error(session: Session, call: Call, error: str) -> None:
 
 
 def resolve_step(
-    session: Session, name: str, step: str, attempt: int, result: JobResult | None
+    session: Session,
+    name: str,
+    step: str,
+    attempt: int,
+    result: JobResult | None,
+    precondition: Precondition | None = None,
 ) -> None:
     """Record a result for an attempt at a step, or allow another call if `result` is None."""
     transition = partial(resolutions.resolve, attempt=attempt, result=result)
@@ -169,15 +174,23 @@ def resolve_step(
             )
         elif any(each.has_reply() for each in steps.values()):
             transition = partial(resolutions.allow_call, attempt=attempt)
-    _apply_decision(session, name, step, transition)
+    _apply_decision(session, name, step, transition, precondition)
 
 
-def accept_step(session: Session, name: str, step: str, attempt: int) -> None:
+def accept_step(
+    session: Session, name: str, step: str, attempt: int, precondition: Precondition | None
+) -> None:
     """Accept a step's conflict or departure, or give an owed step up."""
-    _apply_decision(session, name, step, partial(resolutions.accept, attempt=attempt))
+    _apply_decision(session, name, step, partial(resolutions.accept, attempt=attempt), precondition)
 
 
-def _apply_decision(session: Session, name: str, step: str, transition: StepTransition) -> None:
+def _apply_decision(
+    session: Session,
+    name: str,
+    step: str,
+    transition: StepTransition,
+    precondition: Precondition | None,
+) -> None:
     def resolve(stored: StepRecord, now: int) -> StepRecord:
         try:
             return transition(stored, now)
@@ -185,7 +198,7 @@ def _apply_decision(session: Session, name: str, step: str, transition: StepTran
             raise_if_interrupt(error)
             raise ValueError(f"cannot resolve step {step!r} of {name!r}: {error}") from None
 
-    update_step(session, name, step, resolve, None)
+    update_step(session, name, step, resolve, None, precondition=precondition)
 
 
 def read_step(session: Session, name: str, step: str) -> StepRecord:
@@ -218,6 +231,7 @@ def update_step(
     caller: Caller | None,
     *,
     has_event: bool = True,
+    precondition: Precondition | None = None,
 ) -> Effect | None:
     """Apply a transition while the name's job, fence and lease are locked. Return the new row.
 
@@ -227,6 +241,8 @@ def update_step(
     parameters: Parameters = {"name": name, "step": step}
 
     def apply(transaction: Transaction) -> tuple[Effect | None, list[NewEvent]]:
+        if precondition:
+            precondition(transaction)
         (row,) = transaction.results[-1]
         old = parse_step(name, row)
         new = transition(old, transaction.now)
