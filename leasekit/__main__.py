@@ -27,6 +27,7 @@ SUBCOMMANDS: Final = {
     "result": "print the result of a job",
     "status": "show the jobs, the workers, the schedules and their health",
     "log": "show what happened to jobs, runs and edits",
+    "dashboard": "show the jobs and their takeovers in a browser",
     "cancel": "cancel jobs or revoke leases",
     "retry": "requeue jobs that were cancelled or given up",
     "resolve": "record what became of an effect whose outcome is unknown",

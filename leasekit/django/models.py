@@ -1,1 +1,27 @@
-"""The app has no models, but Django sends `pre_migrate` only to an app with this module."""
+"""The model that gives the dashboard its permissions. It has no table."""
+
+from django.db import models
+
+
+class _NoRows(models.Manager["Dashboard"]):
+    def get_queryset(self) -> models.QuerySet[Dashboard]:
+        return super().get_queryset().none()  # for `dumpdata`, which reads every model
+
+
+class Dashboard(models.Model):
+    """Stands for the dashboard in the admin site."""
+
+    id = models.IntegerField(primary_key=True)
+    objects = _NoRows()
+
+    class Meta:
+        """Keeps `migrate` from creating a table."""
+
+        managed = False
+        base_manager_name = "objects"
+        verbose_name_plural = "dashboard"
+        default_permissions = ()
+        permissions = (
+            ("view_dashboard", "Can view the dashboard, with the arguments and results of jobs"),
+            ("change_dashboard", "Can also retry, cancel, wake and resolve jobs"),
+        )

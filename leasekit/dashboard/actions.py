@@ -1,0 +1,81 @@
+"""Sign the actions that a page offers, and apply those that come back unchanged."""
+
+import hmac
+import json
+from collections.abc import Sequence
+from string.templatelib import Template
+from typing import NamedTuple
+
+from leasekit.backends.handle import Database
+from leasekit.dashboard.markup import Content
+from leasekit.dashboard.web import Refusal, Request
+from leasekit.queue import api
+from leasekit.queue.versions import require_version
+from leasekit.records.jobs import values
+from leasekit.util.suspension import prevent_suspension
+
+
+class Action(NamedTuple):
+    """What a form does to one name."""
+
+    verb: str  # "retry", "cancel", "wake" or "resolve"
+    name: str
+    version: str  # of the name, or of the step
+    step: str | None = None
+    attempt: int = 0
+    answers: Sequence[str] = ()  # that the form offers for the step
+
+
+def form(request: Request, actions: Sequence[Action], content: Content) -> Template:
+    """Return a form that posts actions to the page that shows it."""
+    text = json.dumps(actions)  # in ASCII, because a browser changes the line ends in a field
+    return t"""<form method="post">
+<input type="hidden" name="actions" value="{text}">
+<input type="hidden" name="token" value="{_sign(request, text)}">{content}</form>"""
+
+
+def _sign(request: Request, text: str) -> str:
+    return hmac.new(request.form_key.encode(), text.encode(), "sha256").hexdigest()
+
+
+def read_actions(request: Request) -> list[Action]:
+    """Return the actions of a POST, if one of the dashboard's forms has sent it."""
+    if not request.may_act:
+        raise Refusal(403, "This dashboard is read-only for you, so nothing was changed.")
+    if not request.is_same_origin():
+        raise Refusal(403, "The request has not come from this dashboard, so nothing was changed.")
+    text, token = request.form.get("actions", ""), request.form.get("token", "")
+    if not hmac.compare_digest(token.encode(), _sign(request, text).encode()):
+        message = (
+            "The form has expired, so nothing was changed. Allow cookies, and reload the page."
+        )
+        raise Refusal(403, message)
+    return [Action(*fields) for fields in json.loads(text)]
+
+
+def apply(action: Action, request: Request, db: Database) -> None:
+    """Apply an action, or raise Outdated if its name has changed since the page showed it."""
+    precondition = require_version(action.name, action.step, action.version)
+    with prevent_suspension():
+        if action.step is not None:
+            answer, result = _read_answer(action, request)
+            resolve = precondition, action.name, action.step, action.attempt, db
+            if answer == "done":
+                api.resolve_if(*resolve, done=result)
+            else:
+                api.resolve_if(*resolve, again=answer == "again", accept=answer == "accept")
+        elif action.verb == "retry":
+            api.retry_if(precondition, [action.name], db)
+        elif action.verb == "cancel":
+            api.cancel_if(precondition, action.name, db)
+        else:
+            api.wake_if(precondition, action.name, db)
+
+
+def _read_answer(action: Action, request: Request) -> tuple[str, object]:
+    answer, text = request.form.get("answer", ""), request.form.get("result", "").strip()
+    if answer not in action.answers:
+        raise ValueError("choose one of the answers")
+    if text and answer != "done":
+        raise ValueError("you have entered a result, but have chosen an answer that records none")
+    return answer, values.parse("the result", text) if text else None

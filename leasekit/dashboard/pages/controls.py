@@ -1,0 +1,120 @@
+"""The buttons of one name, and the question that resolves a step. Each says what it will do."""
+
+from collections.abc import Iterator, Mapping
+from string.templatelib import Template
+from typing import Final
+
+from leasekit.cli.display.repairs import Remedy, Repair, list_repairs
+from leasekit.dashboard.actions import Action, form
+from leasekit.dashboard.markup import Content, error_text, sentence
+from leasekit.dashboard.web import Request
+from leasekit.queue.details import Details, StepStatus
+from leasekit.queue.job_status import Job
+
+EFFECTS_OF_BUTTONS: Final = {
+    "retry": "Requeues the job with all its attempts. Recorded steps are not called again.",
+    "wake": "Ends the delay, so that a worker can take the job now.",
+    "cancel": "Fences off any worker. The job does not run again until you retry it.",
+}
+CANCELLING_A_HOLD: Final = "Fences off the holder. Another worker can take the name at once."
+EFFECTS_OF_ANSWERS: Final = {
+    "done": "The step is recorded as done, and is not called again. The work gets this result.",
+    "again": "The next attempt makes the call again, with the same key. If the earlier call has "
+    "taken effect after all, it can happen twice.",
+    "accept": "The work continues without another call of this step.",
+}
+
+
+def show_controls(
+    request: Request, job: Job, details: Details, versions: Mapping[str | None, str]
+) -> Iterator[Content]:
+    """Yield each repair that `leases status NAME` suggests, and then the remaining buttons."""
+    verbs = _list_routine_verbs(job)
+    for repair in list_repairs(job, details):
+        if repair.step or not repair.remedies:
+            yield _show_repair(request, job, repair, versions)
+            verbs = [verb for verb in verbs if all(verb != each.action for each in repair.remedies)]
+        else:
+            verbs = [each.action for each in repair.remedies] + verbs
+    if request.may_act and verbs:
+        buttons = [_show_button(request, job, verb, versions[None]) for verb in verbs]
+        yield t"<section>{buttons}</section>"
+
+
+def _list_routine_verbs(job: Job) -> list[str]:
+    if job.queue is None:
+        return ["cancel"] if job.state == "held" else []
+    wake = ["wake"] if job.state == "waiting" and job.seconds else []
+    return [] if job.state in ("done", "cancelled") else [*wake, "cancel"]
+
+
+def _show_button(request: Request, job: Job, verb: str, version: str) -> Template:
+    effect = CANCELLING_A_HOLD if job.queue is None else EFFECTS_OF_BUTTONS[verb]
+    button = t'<p class="control"><button class="{verb}">{verb.title()}</button> {effect}</p>'
+    return form(request, [Action(verb, job.name, version)], button)
+
+
+def _show_repair(
+    request: Request, job: Job, repair: Repair, versions: Mapping[str | None, str]
+) -> Template:
+    parts: list[Content] = []
+    for remedy in repair.remedies:
+        if request.may_act and not remedy.answer:
+            button = _show_button(request, job, remedy.action, versions[None])
+            parts.append(t"<p>{sentence(remedy.condition)}:</p>{button}")
+    answers = [remedy for remedy in repair.remedies if remedy.answer]
+    if (step := repair.step) and answers:
+        parts.append(_show_key(step))
+        if request.may_act:
+            parts.append(_ask(request, job, step, answers, versions.get(step.step, "")))
+    heading = sentence(repair.heading)
+    if not repair.remedies:  # advice, which is too long for a heading
+        return t'<section class="repair"><p>{heading}.</p></section>'
+    if any(remedy.is_correction for remedy in answers):  # which is no problem by itself
+        return t"<section><details><summary>{heading}</summary>{parts}</details></section>"
+    return t'<section class="repair"><h2>{heading}</h2>{parts}</section>'
+
+
+def _show_key(step: StepStatus) -> Template:
+    key = t'<p>The step\'s key is <code class="key">{step.key}</code>.</p>'
+    if step.state != "open" or step.owed:
+        return key
+    ending = f"failed with {error_text(step.error)}" if step.error else "did not return"
+    return t"""<p>Call {step.attempt} of this step was started, and {ending}. Before you answer,
+ask the service that it calls whether it has taken effect. The step has received a key that it can
+have passed on to that service.</p>{key}"""
+
+
+def _ask(
+    request: Request, job: Job, step: StepStatus, remedies: list[Remedy], version: str
+) -> Template:
+    choices = []
+    for remedy in remedies:
+        result = t"""<label class="result">Result as JSON, if the work reads it. Empty means null.
+<textarea name="result" rows="2" spellcheck="false"></textarea></label>"""
+        choices.append(t"""<div class="answer"><label>
+<input type="radio" name="answer" value="{remedy.answer}" required>
+<strong>{sentence(remedy.condition)}</strong><span>{_describe_answer(step, remedy)}</span></label>
+{result if remedy.answer == "done" else None}</div>""")
+    answers = [str(remedy.answer) for remedy in remedies]
+    action = Action("resolve", job.name, version, step.step, step.attempt, answers)
+    content = t"""<fieldset><legend>Your answer</legend>{choices}</fieldset>
+<p class="control"><button>Resolve</button> {_describe_sequel(job, step)}</p>"""
+    return form(request, [action], content)
+
+
+def _describe_answer(step: StepStatus, remedy: Remedy) -> str:
+    if remedy.answer == "again" and (step.reply or step.owed):  # no earlier call has acted
+        return "The next attempt makes the call."
+    return EFFECTS_OF_ANSWERS[str(remedy.answer)]
+
+
+def _describe_sequel(job: Job, step: StepStatus) -> str:
+    """Say what `resolve` does besides recording the answer."""
+    if job.queue is None:
+        return "Afterwards, run the work again yourself."
+    if job.state == "cancelled":
+        return "The job stays cancelled until you retry it."
+    if any(each.step != step.step for each in job.effects):
+        return "The job is requeued once its other steps are resolved too."
+    return "The job is then requeued with all its attempts."

@@ -1,0 +1,159 @@
+"""The page of one job or hold."""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from string.templatelib import Template
+from typing import Final
+
+from leasekit.backends.base import Backend
+from leasekit.backends.retry import retry_briefly
+from leasekit.backends.urls import locate_existing
+from leasekit.cli.display import job_details
+from leasekit.cli.display.verbose import format_time
+from leasekit.dashboard.markup import (
+    MAX_NAME_LENGTH,
+    Content,
+    address,
+    cut,
+    error_text,
+    link_to,
+    section,
+    table,
+    value_text,
+)
+from leasekit.dashboard.pages.controls import show_controls
+from leasekit.dashboard.pages.job_list import show_progress, show_state
+from leasekit.dashboard.pages.layout import Page, Visit
+from leasekit.dashboard.pages.timeline import draw_timeline, name_event, read_events
+from leasekit.dashboard.web import Refusal
+from leasekit.queue.details import Details, StepStatus
+from leasekit.queue.job_status import Job
+from leasekit.queue.status import status
+from leasekit.queue.versions import read_versions
+from leasekit.util.text import storable_text
+from leases import check_name
+
+MAX_SETTLED_STEPS: Final = 100
+LINKED_FIELDS: Final = "parent", "held by"
+
+
+def show_job(visit: Visit) -> Page:
+    """Return the page."""
+    request = visit.request
+    name, has_values = request.query.get("name", ""), "values" in request.query
+    try:
+        check_name("name", name)
+    except ValueError as error:
+        raise Refusal(400, f"The address is invalid: {error}") from None
+    backend = locate_existing(visit.db)
+    versions = retry_briefly(partial(read_versions, backend, name))
+    snapshot, title = status(name, db=visit.db), cut(name, MAX_NAME_LENGTH)
+    job = next(iter((*snapshot.jobs, *snapshot.ended)), None)
+    if job is None:
+        missing = "No job or hold has this name, and the history has no event of it."
+        return Page(title, t"<section>{missing}</section>", status=404)
+    details = job.details or Details()
+    content = [
+        t'<p class="state">{show_state(job)} {show_progress(job)}</p>',
+        _show_reason(job),
+        list(show_controls(request, job, details, versions)),
+        section("Timeline", _show_timeline(backend, job, details, request.number("before"))),
+        _show_values(job, details, is_requested=has_values),
+        _show_steps(details, has_values=has_values),
+        list(_show_errors(details)),
+        _show_facts(job, details),
+    ]
+    return Page(title, content)
+
+
+def _show_reason(job: Job) -> Content:
+    return t'<p class="error">{error_text(job.reason)}</p>' if job.reason else None
+
+
+def _show_timeline(backend: Backend, job: Job, details: Details, before: int | None) -> Content:
+    if not details.history:
+        return t"<p>The history has no event of this name, or this role may not read it.</p>"
+    events, has_earlier = read_events(backend, details.history[-1].name, before)
+    links = []
+    if has_earlier:
+        earlier = address("job", name=job.name, before=events[0].number)
+        links.append(t'<a href="{earlier}">Earlier events</a>')
+    if before:
+        links.append(t'<a href="{address("job", name=job.name)}">Latest events</a>')
+    pages = t'<nav class="tabs" aria-label="Pages">{links}</nav>' if links else None
+    return [pages, draw_timeline(events)]
+
+
+def _show_values(job: Job, details: Details, *, is_requested: bool) -> Content:
+    if job.queue is None and not details.steps:
+        return None
+    heading = "Arguments and results"
+    if not is_requested:
+        page = address("job", name=job.name, values="show")
+        return section(
+            heading,
+            t"""<p><a class="button" href="{page}#values">Show</a>
+They can contain secrets that the redaction misses.</p>""",
+        )
+    texts = {}
+    if job.queue is not None:
+        texts["Arguments" if job.task else "Payload"] = value_text(job.arguments)
+        if details.result_error is not None:
+            texts["No result"] = storable_text(details.result_error)
+        elif job.state == "done":
+            texts["Result"] = value_text(details.result)
+    values = [t"<h3>{label}</h3><pre>{text}</pre>" for label, text in texts.items()]
+    hide = t'<p id="values"><a class="button" href="{address("job", name=job.name)}">Hide</a></p>'
+    return section(heading, [hide, values])
+
+
+def _show_steps(details: Details, *, has_values: bool) -> Content:
+    settled = filter(job_details.is_settled, details.steps)
+    omitted = {step.step for step in islice(settled, MAX_SETTLED_STEPS, None)}
+    rows = [
+        (
+            step.step,
+            job_details.describe_step(step),
+            t"<code>{step.key}</code>",
+            _show_outcome(step, has_values=has_values),
+        )
+        for step in details.steps
+        if step.step not in omitted
+    ]
+    rest = t"<p>and {len(omitted):,} more steps that are done</p>" if omitted else None
+    return (
+        section("Steps", [table(["step", "state", "key", "outcome"], rows), rest]) if rows else None
+    )
+
+
+def _show_outcome(step: StepStatus, *, has_values: bool) -> Content:
+    if step.error is not None:
+        return storable_text(step.error) if has_values else error_text(step.error)
+    if step.reply:
+        return "a model's reply"
+    if step.state != "done":
+        return None
+    origin = "a result from an operator" if step.supplied else "a result"
+    return t"{origin}<pre>{value_text(step.result)}</pre>" if has_values else origin
+
+
+def _show_errors(details: Details) -> Iterator[Template]:
+    for label, event, traceback in job_details.list_errors(details):
+        if event.event != "taken_over":  # which the timeline explains
+            origin = f"{name_event(event)} at {format_time(event.time)} in epoch {event.epoch}"
+            text = error_text(traceback or event.detail)
+            yield section(label.capitalize(), t"<p>{origin}</p><pre>{text}</pre>")
+
+
+def _show_facts(job: Job, details: Details) -> Content:
+    fields = []
+    if job.queue is not None:
+        fields = [(label.strip(), text) for label, text in job_details.list_job_fields(job)]
+    elif job.state not in ("held", "done"):
+        fields = [("outcome", error_text(job_details.describe_outcome(details.outcome)))]
+    items = [
+        t"<dt>{label}</dt><dd>{link_to(text) if label in LINKED_FIELDS else text}</dd>"
+        for label, text in fields
+    ]
+    return section("Details", t"<dl>{items}</dl>") if items else None

@@ -1,0 +1,129 @@
+"""Read what the overview and the page of problems show, which takes longer as the queue grows."""
+
+import threading
+import time
+from collections import Counter
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from itertools import islice
+from typing import Final, NamedTuple
+
+from leasekit.backends.base import Backend
+from leasekit.backends.handle import Database
+from leasekit.backends.retry import retry_briefly, suppress_refusal
+from leasekit.cli.display.causes import Cause, find_causes
+from leasekit.cli.display.overview import ATTENTION_SECONDS
+from leasekit.queue.activity import ScheduleStatus, WorkerStatus
+from leasekit.queue.health import HealthCheck, Problem
+from leasekit.queue.job_status import Job
+from leasekit.queue.status import Filters, read_report
+from leasekit.queue.versions import version_of
+from leasekit.records.events import sql
+from leasekit.records.events.reader import Event, HistoryReader, parse_event
+from leasekit.util.times import from_unix_ms
+
+MAX_AGE_SECONDS: Final = 10.0
+MAX_CAUSES: Final = 50
+MAX_HOLDS: Final = 50
+MAX_TAKEOVERS: Final = 10
+DAY_MS: Final = 86_400_000
+
+
+class RecentHistory(NamedTuple):
+    """The last day's events."""
+
+    counts: Counter[tuple[int, str]]  # by the minute of Unix time and the kind
+    takeovers: list[Event]  # and rejections, the latest first
+    pruned_until: datetime | None
+
+
+@dataclass(frozen=True)
+class Summary:
+    """The facts of `leases status`. A field is None if this role may not read its table."""
+
+    now: datetime
+    read_at: float  # monotonic time
+    groups: dict[tuple[str | None, str | None], dict[str, int]]
+    problems: list[Problem]
+    warnings: list[str]
+    causes: list[Cause]
+    other_failures: int  # that those causes omit
+    versions: dict[str, str]  # of their first jobs, if those were given up
+    holds: list[Job]
+    workers: list[WorkerStatus] | None
+    schedules: list[ScheduleStatus] | None
+    history: RecentHistory | None
+
+
+class SummaryCache:
+    """Shares one summary, or one failure to read it, among concurrent requests."""
+
+    def __init__(self, command_db: str | None) -> None:
+        self._command_db = command_db
+        self._lock = threading.Lock()
+        self._latest: tuple[Database, Summary | Exception] | None = None
+        self._expires_at = 0.0
+
+    def get(self, db: Database) -> Summary:
+        """Return the latest summary, after reading another if that is too old."""
+        asked_at = time.monotonic()
+        with self._lock:
+            if self._latest is None or self._latest[0] is not db or self._expires_at <= asked_at:
+                try:
+                    self._latest = db, read_summary(db, self._command_db)
+                    self._expires_at = time.monotonic() + MAX_AGE_SECONDS
+                except Exception as error:  # it answers only the requests that are waiting
+                    self._latest, self._expires_at = (db, error), time.monotonic()
+            outcome = self._latest[1]
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    def discard(self) -> None:
+        """Keep the next page from showing a job as it was before an action."""
+        with self._lock:
+            self._latest = None
+
+
+def read_summary(db: Database, command_db: str | None) -> Summary:
+    """Read the jobs, and then the workers, the schedules and the history."""
+    read_at, warnings = time.monotonic(), list[str]()
+    report = read_report(Filters(min_waiting=0), db)
+    health = HealthCheck(report, warnings.append, command_db)
+    causes, other_failures = find_causes(report)
+    listed = {job.name for cause in causes[:MAX_CAUSES] for job in cause.first_jobs}
+    holds = (row for row in report.rows("held", "unknown") if row.queue is None)
+    return Summary(
+        now=from_unix_ms(report.now),
+        read_at=read_at,
+        groups=report.groups(),
+        problems=health.list_problems(ATTENTION_SECONDS),
+        warnings=warnings,
+        causes=causes[:MAX_CAUSES],
+        other_failures=other_failures + sum(cause.count for cause in causes[MAX_CAUSES:]),
+        versions={
+            row.name: version_of(row) for row in report.rows("given up") if row.name in listed
+        },
+        holds=[row.to_job(report.now) for row in islice(holds, MAX_HOLDS)],
+        workers=health.workers,
+        schedules=health.schedules,
+        history=_read_history(report.backend),
+    )
+
+
+def _read_history(backend: Backend) -> RecentHistory | None:
+    parameters = {"max_age_ms": DAY_MS, "count": MAX_TAKEOVERS}
+    queries = [
+        (each, parameters) for each in (sql.COUNT_BY_MINUTE, sql.LIST_TAKEOVERS, sql.GET_OLDEST)
+    ]
+    with suppress_refusal():
+        if not HistoryReader(backend, (), None).read_last_number():
+            return RecentHistory(Counter(), [], None)
+        _, (counts, takeovers, oldest) = retry_briefly(partial(backend.scan, *queries))
+        return RecentHistory(
+            Counter({(minute, kind): count for minute, kind, count in counts}),
+            list(map(parse_event, takeovers)),
+            next((each.time for each in map(parse_event, oldest) if each.number > 1), None),
+        )
+    return None

@@ -1,0 +1,122 @@
+"""Requests and responses, and the headers that restrict the browser."""
+
+import secrets
+from dataclasses import dataclass, field
+from functools import cached_property
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import parse_qsl, urlsplit
+from wsgiref.types import StartResponse, WSGIEnvironment
+
+from leasekit.records.jobs.values import MAX_SOURCE_BYTES
+from leases import LARGEST
+
+FORM_COOKIE: Final = "leases_form"
+POLICY: Final = (
+    "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; "
+    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+SECURITY_HEADERS: Final = frozendict(
+    {
+        "Content-Security-Policy": POLICY,
+        "X-Frame-Options": "DENY",
+        "X-Content-Type-Options": "nosniff",
+        "Cross-Origin-Opener-Policy": "same-origin",
+        "Cross-Origin-Resource-Policy": "same-origin",
+        "Referrer-Policy": "same-origin",  # with `no-referrer`, a POST would not name its origin
+        "Cache-Control": "no-store",
+    }
+)
+
+
+@dataclass
+class Response:
+    """A complete response."""
+
+    status: int
+    text: str = ""
+    media_type: str = "text/plain"
+    headers: dict[str, str] = field(default_factory=dict)
+
+    def list_headers(self) -> list[tuple[str, str]]:
+        """Return all headers but the length."""
+        content_type = {"Content-Type": f"{self.media_type}; charset=utf-8"}
+        return list((content_type | self.headers | dict(SECURITY_HEADERS)).items())
+
+    def send(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
+        """Answer a WSGI call."""
+        body = self.text.encode()
+        headers = [*self.list_headers(), ("Content-Length", str(len(body)))]
+        start_response(f"{self.status} {HTTPStatus(self.status).phrase}", headers)
+        return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
+
+
+def redirect(address: str) -> Response:
+    """Send the browser to another address, with a GET."""
+    return Response(303, headers={"Location": address})
+
+
+class Refusal(Exception):
+    """Ends a request with an error, for which `message` gives the cause and the remedy."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(status, message)
+        self.status = status
+        self.message = message
+
+    def to_response(self) -> Response:
+        """Return plain text, for a user who may not load the style sheet."""
+        return Response(self.status, f"{self.message}\n")
+
+
+class Request:
+    """A request that is authorized to read and, with `may_act`, to apply actions."""
+
+    def __init__(self, environ: WSGIEnvironment, *, may_act: bool) -> None:
+        self.environ = environ
+        self.may_act = may_act
+        self.method: str = environ["REQUEST_METHOD"]
+        self.path: str = environ.get("PATH_INFO", "")
+        self.query = dict(parse_qsl(environ.get("QUERY_STRING", "")))
+        # Each browser has its own key for the tokens of forms, so no process needs a secret.
+        self.form_key = self.cookie(FORM_COOKIE) or secrets.token_urlsafe()
+
+    def cookie(self, name: str) -> str:
+        """Return a cookie's value, or the empty string."""
+        # `http.cookies` drops them all if another application on this host has set an odd one.
+        pairs = (each.strip().partition("=") for each in self.header("cookie").split(";"))
+        return next((value for key, _, value in pairs if key == name), "")
+
+    def header(self, name: str) -> str:
+        """Return a header's value, or the empty string."""
+        return str(self.environ.get("HTTP_" + name.upper().replace("-", "_"), ""))
+
+    def number(self, parameter: str) -> int | None:
+        """Return a parameter of the query that is a count or a position, if it is present."""
+        text = self.query.get(parameter)
+        if text is not None and not (text.isdecimal() and len(text) < len(str(LARGEST))):
+            raise Refusal(400, f"The address is invalid: {parameter} must be a number.")
+        return None if text is None else int(text)
+
+    def is_same_origin(self) -> bool:
+        """Return whether the browser says that one of this origin's pages has sent the request."""
+        if site := self.header("sec-fetch-site"):  # sent only to HTTPS and to loopback
+            return site == "same-origin"
+        origin = self.header("origin")
+        return bool(origin) and urlsplit(origin).netloc == self.header("host")
+
+    @cached_property
+    def form(self) -> dict[str, str]:
+        """The fields of a POST."""
+        length = str(self.environ.get("CONTENT_LENGTH") or 0)
+        if not length.isdecimal() or int(length) > MAX_SOURCE_BYTES:
+            raise Refusal(413, "The form is too large, so nothing was changed.")
+        return dict(parse_qsl(self.environ["wsgi.input"].read(int(length)).decode("latin-1")))
+
+    def keep_form_key(self, response: Response) -> None:
+        """Store a new key in the browser."""
+        if not self.cookie(FORM_COOKIE):
+            secure = "; Secure" if self.environ["wsgi.url_scheme"] == "https" else ""
+            # With Strict, following a link from another site would void the forms of open tabs.
+            cookie = f"{FORM_COOKIE}={self.form_key}; HttpOnly; SameSite=Lax{secure}"
+            response.headers["Set-Cookie"] = cookie
