@@ -25,6 +25,7 @@ PAGES = {
     "coroutines.md": ["leasekit.coroutines"],
     "sql.md": ["leasekit.sql", "leasekit.sql.coroutines"],
     "django.md": ["leasekit.django", "leasekit.django.testing", "leasekit.django.backend"],
+    "dashboard.md": ["leasekit.dashboard"],
     "agents.md": ["leasekit.agents"],
     "langgraph.md": ["leasekit.langgraph"],
     "testing.md": ["leasekit.testing"],

@@ -34,6 +34,12 @@ def form(request: Request, actions: Sequence[Action], content: Content) -> Templ
 <input type="hidden" name="token" value="{_sign(request, text)}">{content}</form>"""
 
 
+def find_entered_result(request: Request, action: Action) -> str:
+    """Return what the user has typed, if the request has posted the form of this action."""
+    is_posted = request.method == "POST" and request.form.get("actions") == json.dumps([action])
+    return request.form.get("result", "").replace("\r\n", "\n") if is_posted else ""
+
+
 def _sign(request: Request, text: str) -> str:
     return hmac.new(request.form_key.encode(), text.encode(), "sha256").hexdigest()
 

@@ -108,7 +108,8 @@ def _show(visit: Visit, status: int = 200, warning: Content = None) -> Response:
         status, page = 503, Page("The database is unavailable", content)
     if warning:
         notice = t'<p class="notice bad" role="alert">{warning}</p>'
-        return _to_response(status, visit, page, notice)
+        keeps_input = status == 400
+        return _to_response(status, visit, page._replace(refreshes=not keeps_input), notice)
     return _to_response(max(status, page.status), visit, page, _confirm(visit.request))
 
 

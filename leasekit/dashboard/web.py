@@ -5,13 +5,14 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from http import HTTPStatus
 from typing import Final
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 from leasekit.records.jobs.values import MAX_SOURCE_BYTES
 from leases import LARGEST
 
 FORM_COOKIE: Final = "leases_form"
+SCHEMES: Final = "http", "https"  # behind a proxy, the application can see the wrong one
 POLICY: Final = (
     "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; "
     "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
@@ -102,8 +103,7 @@ class Request:
         """Return whether the browser says that one of this origin's pages has sent the request."""
         if site := self.header("sec-fetch-site"):  # sent only to HTTPS and to loopback
             return site == "same-origin"
-        origin = self.header("origin")
-        return bool(origin) and urlsplit(origin).netloc == self.header("host")
+        return self.header("origin") in (f"{each}://{self.header('host')}" for each in SCHEMES)
 
     @cached_property
     def form(self) -> dict[str, str]:

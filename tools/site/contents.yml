@@ -30,6 +30,7 @@ subtrees:
       - file: docs/guides/services
       - file: docs/operations/sqlite
       - file: docs/guides/postgresql
+      - file: docs/operations/dashboard
       - file: docs/operations/monitoring
       - file: docs/operations/backup-and-restore
       - file: docs/operations/upgrade
@@ -46,6 +47,7 @@ subtrees:
       - file: docs/reference/coroutines
       - file: docs/reference/sql
       - file: docs/reference/django
+      - file: docs/reference/dashboard
       - file: docs/reference/agents
       - file: docs/reference/langgraph
       - file: docs/reference/testing

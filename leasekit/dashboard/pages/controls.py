@@ -5,8 +5,8 @@ from string.templatelib import Template
 from typing import Final
 
 from leasekit.cli.display.repairs import Remedy, Repair, list_repairs
-from leasekit.dashboard.actions import Action, form
-from leasekit.dashboard.markup import Content, error_text, sentence
+from leasekit.dashboard.actions import Action, find_entered_result, form
+from leasekit.dashboard.markup import Content, error_text, sentence, with_code
 from leasekit.dashboard.web import Request
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.job_status import Job
@@ -17,6 +17,10 @@ EFFECTS_OF_BUTTONS: Final = {
     "cancel": "Fences off any worker. The job does not run again until you retry it.",
 }
 CANCELLING_A_HOLD: Final = "Fences off the holder. Another worker can take the name at once."
+RESULT_LABEL: Final = (
+    'What the step would have returned, as JSON, such as `{"id": 17}` or `"text"`. Leave it empty '
+    "only if the work does not read it."
+)
 EFFECTS_OF_ANSWERS: Final = {
     "done": "The step is recorded as done, and is not called again. The work gets this result.",
     "again": "The next attempt makes the call again, with the same key. If the earlier call has "
@@ -49,8 +53,10 @@ def _list_routine_verbs(job: Job) -> list[str]:
 
 
 def _show_button(request: Request, job: Job, verb: str, version: str) -> Template:
-    effect = CANCELLING_A_HOLD if job.queue is None else EFFECTS_OF_BUTTONS[verb]
-    button = t'<p class="control"><button class="{verb}">{verb.title()}</button> {effect}</p>'
+    label, effect = f"{verb.title()} job", EFFECTS_OF_BUTTONS[verb]
+    if job.queue is None:
+        label, effect = "Cancel hold", CANCELLING_A_HOLD
+    button = t'<p class="control"><button class="{verb}">{label}</button> {effect}</p>'
     return form(request, [Action(verb, job.name, version)], button)
 
 
@@ -88,16 +94,16 @@ have passed on to that service.</p>{key}"""
 def _ask(
     request: Request, job: Job, step: StepStatus, remedies: list[Remedy], version: str
 ) -> Template:
-    choices = []
+    answers = [str(remedy.answer) for remedy in remedies]
+    action = Action("resolve", job.name, version, step.step, step.attempt, answers)
+    entered, choices = find_entered_result(request, action), []
+    result = t"""<label class="result">{with_code(RESULT_LABEL)}
+<textarea name="result" rows="2" spellcheck="false">{entered}</textarea></label>"""
     for remedy in remedies:
-        result = t"""<label class="result">Result as JSON, if the work reads it. Empty means null.
-<textarea name="result" rows="2" spellcheck="false"></textarea></label>"""
         choices.append(t"""<div class="answer"><label>
 <input type="radio" name="answer" value="{remedy.answer}" required>
 <strong>{sentence(remedy.condition)}</strong><span>{_describe_answer(step, remedy)}</span></label>
 {result if remedy.answer == "done" else None}</div>""")
-    answers = [str(remedy.answer) for remedy in remedies]
-    action = Action("resolve", job.name, version, step.step, step.attempt, answers)
     content = t"""<fieldset><legend>Your answer</legend>{choices}</fieldset>
 <p class="control"><button>Resolve</button> {_describe_sequel(job, step)}</p>"""
     return form(request, [action], content)

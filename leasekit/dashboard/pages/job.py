@@ -72,6 +72,8 @@ def _show_reason(job: Job) -> Content:
 
 
 def _show_timeline(backend: Backend, job: Job, details: Details, before: int | None) -> Content:
+    if not details.history and job.state == "waiting" and not job.started_at:
+        return t"<p>No attempt has started.</p>"
     if not details.history:
         return t"<p>The history has no event of this name, or this role may not read it.</p>"
     events, has_earlier = read_events(backend, details.history[-1].name, before)
@@ -93,7 +95,7 @@ def _show_values(job: Job, details: Details, *, is_requested: bool) -> Content:
         page = address("job", name=job.name, values="show")
         return section(
             heading,
-            t"""<p><a class="button" href="{page}#values">Show</a>
+            t"""<p><a class="button" href="{page}#values">Show them</a>
 They can contain secrets that the redaction misses.</p>""",
         )
     texts = {}
@@ -104,7 +106,9 @@ They can contain secrets that the redaction misses.</p>""",
         elif job.state == "done":
             texts["Result"] = value_text(details.result)
     values = [t"<h3>{label}</h3><pre>{text}</pre>" for label, text in texts.items()]
-    hide = t'<p id="values"><a class="button" href="{address("job", name=job.name)}">Hide</a></p>'
+    hide = (
+        t'<p id="values"><a class="button" href="{address("job", name=job.name)}">Hide them</a></p>'
+    )
     return section(heading, [hide, values])
 
 

@@ -30,6 +30,7 @@ from leasekit.dashboard.pages.timeline import name_event
 from leasekit.dashboard.summary import Summary
 from leasekit.dashboard.web import Refusal
 from leasekit.queue.health import Problem
+from leasekit.records.jobs.names import quoted
 from leasekit.util.shell import format_command
 
 
@@ -61,10 +62,13 @@ Or add one from a shell, and run it:</p><pre>{add}\n{work}</pre>"""
 
 
 def show_problem(problem: Problem) -> Template:
-    """Return an item with a problem's message, and with links to the jobs that it names."""
-    names = () if problem.kind in ("schedule", "queue") else problem.names
-    links = [t"{link_to(name)} " for name in names]
-    return t'<li>{sentence(problem.message)}<div class="links">{links}</div></li>'
+    """Return an item with a problem's message, in which the names of its jobs are links."""
+    parts: list[Content] = []
+    rest = problem.message
+    for name in () if problem.kind in ("schedule", "queue") else problem.names:
+        before, _, rest = rest.partition(quoted(name))
+        parts += before, link_to(name)
+    return t"<li>{parts}{with_code(rest)}</li>"
 
 
 def _show_verdict(summary: Summary) -> Template:

@@ -16,6 +16,7 @@ from leasekit.dashboard.markup import Content, cut, error_text
 from leasekit.records.events import sql
 from leasekit.records.events.model import (
     ENDING_KINDS,
+    JOB_KINDS,
     OPERATOR_KINDS,
     REJECTION_KINDS,
     STARTING_KINDS,
@@ -27,8 +28,15 @@ from leases import LARGEST
 MAX_EVENTS: Final = 200  # on one page
 MAX_LANES: Final = 6
 MAX_EVENTS_ACROSS: Final = 7  # if time runs from left to right
-MAX_DETAIL_LENGTH: Final = 300  # characters
+MAX_DETAIL_ACROSS: Final = 100  # characters, likewise
+MAX_DETAIL_LENGTH: Final = 200
 OPERATORS: Final = -1  # in place of an epoch
+ACCOUNTS: Final = {
+    "succeeded": "succeeded, and that outcome was recorded.",
+    "transaction_rejected": "tried to write, and its transaction was rejected.",
+    "effect_rejected": "tried to start a step, which was rejected and not called.",
+    "rejected": "ended, and its outcome was rejected.",
+}
 LEGEND: Final = (
     "Each worker that gets the lease has a higher epoch. If one stops renewing its lease, as when "
     "it is paused or killed, another takes over, and the library rejects what the earlier one "
@@ -45,8 +53,12 @@ class Lane:
     takeover: Event | None = None  # by the next epoch
 
     def worker(self) -> str:
-        """Return who held the lease."""
-        return self.events[0].worker
+        """Return who held the lease. Another worker can have given its job up."""
+        return next((each.worker for each in self.events if each.event not in JOB_KINDS), "")
+
+    def has_lost_before(self, event: Event) -> bool:
+        """Return whether the takeover precedes an event."""
+        return self.takeover is not None and self.takeover.number < event.number
 
     def ending(self) -> Event | None:
         """Return the event that ended the attempt, unless it is running or its worker has died."""
@@ -85,12 +97,15 @@ def draw_timeline(events: Sequence[Event]) -> Template:
 {[_draw_cell(lane, event) for lane in lanes]}</tr>"""
         for event in events
     ]
-    direction = "across" if len(events) <= MAX_EVENTS_ACROSS else "down"
-    story = [t"<li>{line}</li>" for line in _tell(lanes)]
-    return t"""{t'<ul class="story">{story}</ul>' if story else None}
-<div class="scroll" tabindex="0" role="group" aria-label="Lanes">
-<table class="timeline {direction}"><thead><tr><th scope="col">Time</th>{head}</tr></thead>
-<tbody>{rows}</tbody></table></div><p class="muted">{LEGEND}</p>"""
+    is_short = len(events) <= MAX_EVENTS_ACROSS
+    is_across = is_short and all(len(each.detail) <= MAX_DETAIL_ACROSS for each in events)
+    drawing = t"""<div class="scroll" tabindex="0" role="group" aria-label="Lanes">
+<table class="timeline {"across" if is_across else "down"}">
+<thead><tr><th scope="col">Time</th>{head}</tr></thead><tbody>{rows}</tbody></table></div>"""
+    if not any(each.event in ("taken_over", *REJECTION_KINDS) for each in events):
+        return drawing
+    story = [t"<li>{line}</li>" for line in _tell(lanes, events)]
+    return t'<ul class="story">{story}</ul>{drawing}<p class="muted">{LEGEND}</p>'
 
 
 def _lane_of(event: Event) -> int:
@@ -105,7 +120,10 @@ def _find_lanes(events: Sequence[Event]) -> list[Lane]:
         lane.events.append(event)
         if event.event == "taken_over" and holder and not holder.ending():
             holder.takeover = event
-        if event.event in STARTING_KINDS:
+        # The page can begin after the start of an attempt.
+        if event.event in STARTING_KINDS or (
+            holder is None and lane.worker() and lane.epoch != OPERATORS
+        ):
             holder = lane
     return sorted(lanes.values(), key=lambda lane: (lane.epoch == OPERATORS, lane.epoch))
 
@@ -120,8 +138,7 @@ def _draw_cell(lane: Lane, event: Event) -> Template:
     is_between = lane.events[0].number < event.number < lane.events[-1].number
     if not is_between or lane.epoch == OPERATORS:
         return t"<td></td>"
-    is_stale = lane.takeover is not None and lane.takeover.number < event.number
-    return t'<td class="{"stale" if is_stale else "continues"}"></td>'
+    return t'<td class="{"stale" if lane.has_lost_before(event) else "continues"}"></td>'
 
 
 def _choose_tone(event: Event) -> str:
@@ -130,29 +147,31 @@ def _choose_tone(event: Event) -> str:
     return "problem" if is_problem(event.event, event.detail) else "plain"
 
 
-def _tell(lanes: Sequence[Lane]) -> Iterator[Content]:
-    """Say who has lost a lease and who has finished, if a takeover or a rejection is shown."""
-    kinds = {event.event for lane in lanes for event in lane.events}
-    if kinds.isdisjoint(("taken_over", *REJECTION_KINDS)):
-        return
-    for lane in lanes:
-        who = t"<strong>{lane.worker()}</strong> (epoch {lane.epoch})"
-        rejections = [each for each in lane.events if each.event in REJECTION_KINDS]
-        ending = lane.ending()
-        parts: list[Content] = []
-        if takeover := lane.takeover:
-            successor = f"{takeover.worker} (epoch {takeover.epoch})"
-            parts.append(
-                f"lost its lease, and {successor} took over at {format_time(takeover.time)}."
-            )
-        if rejections:
-            when = format_time(rejections[0].time)
-            parts.append(f"{' It ' if parts else ''}tried to write at {when}, and was rejected.")
-        elif takeover and not ending:
-            parts.append(" It has recorded no end, so it is dead, or still paused or cut off.")
-        if ending and ending.event == "succeeded":
-            parts.append(
-                f" succeeded at {format_time(ending.time)}, and that outcome was recorded."
-            )
-        if parts:
-            yield t"{who} {parts}"
+def _tell(lanes: Sequence[Lane], events: Sequence[Event]) -> Iterator[Content]:
+    """Say in order who has lost a lease, what was rejected, and who has succeeded."""
+    by_epoch = {lane.epoch: lane for lane in lanes}
+    told = set[tuple[int, str]]()  # a stale worker can be rejected many times
+    for event in events:
+        lane, who = by_epoch[_lane_of(event)], _name_holder(event.worker, event.epoch)
+        if (event.epoch, event.event) in told:
+            continue
+        if event.event == "taken_over":
+            loser = next((each for each in lanes if each.takeover is event), None)
+            words: Content = ["took over from ", _name_loser(loser)] if loser else "took over."
+        elif event.event == "effect_done" and lane.has_lost_before(event):
+            words = "returned from a call that it had started earlier. That result was recorded."
+        elif event.event in ACCOUNTS:
+            words = ACCOUNTS[event.event]
+        else:
+            continue
+        told.add((event.epoch, event.event))
+        yield t"At {format_time(event.time)}, {who} {words}"
+
+
+def _name_holder(worker: str, epoch: int) -> Template:
+    return t"<strong>{worker}</strong> (epoch {epoch})"
+
+
+def _name_loser(lane: Lane) -> Template:
+    silence = " That worker has recorded no end, so it is dead, or still paused or cut off."
+    return t"{_name_holder(lane.worker(), lane.epoch)}.{None if lane.ending() else silence}"

@@ -31,6 +31,7 @@ EventKind = StartingKind | EndingKind | StepKind | JobKind | OperatorKind
 
 STARTING_KINDS: Final = get_args(StartingKind)
 ENDING_KINDS: Final = get_args(EndingKind)
+JOB_KINDS: Final = get_args(JobKind)
 OPERATOR_KINDS: Final = get_args(OperatorKind)
 FAILURE_KINDS: Final = "failed", "timed_out", "interrupted"
 # The events that say why an attempt did not succeed. A takeover stands for a worker that died.

@@ -1,0 +1,1 @@
+"""Tests of the dashboard in Chromium, beside real workers. They need Playwright and psycopg."""
