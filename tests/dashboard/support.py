@@ -1,6 +1,7 @@
 """Call the WSGI application as a browser would."""
 
 import io
+from functools import cached_property
 from html.parser import HTMLParser
 from urllib.parse import urlencode, urljoin, urlsplit
 from wsgiref.util import setup_testing_defaults
@@ -85,10 +86,14 @@ class Client:
 
 
 class DashboardTestCase(QueueTestCase):
-    def setUp(self):
-        super().setUp()
-        self.handle = self.enterContext(connect())
-        self.client = self.open()
+    @cached_property
+    def handle(self):
+        """It is created late, because a subclass selects PostgreSQL after `setUp`."""
+        return self.enterContext(connect())
+
+    @cached_property
+    def client(self):
+        return self.open()
 
     def open(self, **options):
         return Client(create_app(**{"authorize": lambda _: True, "db": self.handle} | options))

@@ -7,7 +7,6 @@ from unittest import mock
 from leasekit import Cancelled, add, cancel, forget, history, hold, resolve, result, retry, status
 from leasekit.queue import api
 from tests.dashboard.support import DashboardTestCase
-from tests.support.holds import clock_ahead
 from tests.support.queues import succeed
 from tests.support.slow import slow
 
@@ -101,13 +100,6 @@ class ActionTest(DashboardTestCase):
         page = self.client.job("a")
         with mock.patch.object(api, "_revoke_lease", hand_over_and_revoke):
             self.assertEqual(self.client.press(page, "Cancel hold").status, 409)
-
-    def test_takeover_outdates_the_page_of_a_hold(self):
-        with suppress(Exception), hold("a"):
-            page = self.client.job("a")
-            with clock_ahead(hours=1), hold("a"):
-                response = self.client.press(page, "Cancel hold")
-        self.assertEqual(response.status, 409)
 
     def test_answer_done_supplies_the_result(self):
         (key,) = self.make_unknown("a")

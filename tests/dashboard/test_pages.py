@@ -9,15 +9,16 @@ from unittest import mock
 from leasekit import LeaseLost, add, forget, hold, retry
 from leasekit.dashboard import summary
 from tests.dashboard.support import DashboardTestCase
-from tests.support.holds import TIMEOUT_SECONDS, clock_ahead
+from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.queues import succeed
 from tests.support.slow import slow
 from tests.support.sqlite_only import sqlite_only
 
 
-def take_over(name):
-    with suppress(LeaseLost), hold(name), clock_ahead(hours=1), hold(name):
-        pass
+def take_over(test, name):
+    with suppress(LeaseLost), hold(name):
+        test.expire_leases()
+        run_empty_block(hold(name))
 
 
 class OverviewTest(DashboardTestCase):
@@ -59,7 +60,7 @@ class OverviewTest(DashboardTestCase):
         self.assertIn("no events before", self.open().get("/").text)
 
     def test_database_with_only_holds_shows_them_and_their_takeovers(self):
-        take_over("a")
+        take_over(self, "a")
         with hold("b"):
             text = self.client.get("/").text
             self.assertIn("Cancel hold", self.client.job("b").forms)
@@ -77,6 +78,7 @@ class CacheTest(DashboardTestCase):
     def setUp(self):
         super().setUp()
         add("a")
+        self.client = self.open()  # before any threads
         self.enterContext(mock.patch.object(summary, "time", self.clock))
         self.read = self.enterContext(
             mock.patch.object(summary, "read_report", wraps=summary.read_report)
@@ -156,7 +158,7 @@ class ListTest(DashboardTestCase):
 
 class TimelineTest(DashboardTestCase):
     def test_takeover_and_rejection_are_told_in_order(self):
-        take_over("a")
+        take_over(self, "a")
         story = (
             r"\(epoch 2\) took over from \S+ \(epoch 1\)\. At .*\(epoch 2\) succeeded.*"
             r"\(epoch 1\) ended, and its outcome was rejected"
@@ -165,8 +167,9 @@ class TimelineTest(DashboardTestCase):
 
     def test_late_result_of_a_stale_worker_is_told(self):
         def stall(key):
-            with suppress(Exception), clock_ahead(hours=1), hold("a", once=True):
-                raise OSError
+            self.expire_leases()
+            with suppress(InterruptedError), hold("a", once=True):
+                raise InterruptedError
 
         with suppress(LeaseLost), hold("a", once=True) as held:
             held.effect("payment", stall)

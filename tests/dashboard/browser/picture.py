@@ -11,7 +11,7 @@ def main(path=ROOT / "docs/operations/dashboard.png"):
     scene.setUp()
     try:
         scene.set_up_queue()
-        scene.take_over_from_paused_worker()
+        scene.take_over_from_paused_worker(pause_seconds=3)
         page = scene.open("job?name=report/monday", viewport={"width": 940, "height": 1200})
         timeline = page.locator("section").first.bounding_box()
         height = timeline["y"] + timeline["height"] + 10

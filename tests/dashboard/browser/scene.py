@@ -2,6 +2,7 @@
 
 import os
 import signal
+import time
 from unittest import mock
 
 from playwright.sync_api import sync_playwright
@@ -71,12 +72,14 @@ class SceneTestCase(CommandTest):
         (job,) = status(name).jobs
         return job.state
 
-    def take_over_from_paused_worker(self):
+    def take_over_from_paused_worker(self, pause_seconds=0):
         shop.report.using(name="report/monday").add("monday")
         paused = self.start_worker("web1", "reports", "--ttl", "1s")
         self.wait_for_text("fetched")
         self.suspend(paused)
+        time.sleep(pause_seconds)
         self.work("web2", "reports")
+        time.sleep(pause_seconds)
         (self.folder / "resume").touch()
         paused.send_signal(signal.SIGCONT)
         paused.communicate(timeout=30)

@@ -1,7 +1,7 @@
 """The dashboard in the admin site. `test_django_app` adds the settings that this needs."""
 
 from io import StringIO
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urljoin
 
 from django.contrib import admin
 from django.contrib.auth.models import Permission, User
@@ -51,7 +51,9 @@ class AdminTest(TransactionTestCase):
         form = self.read_form()
         self.assertEqual(self.post(form | {"token": ""}).status_code, 403)
         self.assertEqual(self.post(form, headers={"Sec-Fetch-Site": "cross-site"}).status_code, 403)
-        self.assertContains(self.post(form, follow=True), "was cancelled")
+        self.assertContains(
+            self.client.get(urljoin(JOB, self.post(form)["Location"])), "was cancelled"
+        )
         self.assertEqual(self.state(), "cancelled")
         self.assertIn("frame-ancestors 'none'", self.client.get(ROOT)["Content-Security-Policy"])
 
