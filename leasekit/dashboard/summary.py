@@ -3,6 +3,7 @@
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -17,7 +18,7 @@ from leasekit.cli.display.overview import ATTENTION_SECONDS
 from leasekit.queue.activity import ScheduleStatus, WorkerStatus
 from leasekit.queue.health import HealthCheck, Problem
 from leasekit.queue.job_status import Job
-from leasekit.queue.status import Filters, read_report
+from leasekit.queue.status import Filters, Report, read_report
 from leasekit.queue.versions import version_of
 from leasekit.records.events import sql
 from leasekit.records.events.reader import Event, HistoryReader, parse_event
@@ -49,7 +50,7 @@ class Summary:
     warnings: list[str]
     causes: list[Cause]
     other_failures: int  # that those causes omit
-    versions: dict[str, str]  # of their first jobs, if those were given up
+    versions: dict[str, str]  # of their first jobs, if `retry` repairs those
     holds: list[Job]
     workers: list[WorkerStatus] | None
     schedules: list[ScheduleStatus] | None
@@ -92,8 +93,6 @@ def read_summary(db: Database, command_db: str | None) -> Summary:
     report = read_report(Filters(min_waiting=0), db)
     health = HealthCheck(report, warnings.append, command_db)
     causes, other_failures = find_causes(report)
-    listed = {job.name for cause in causes[:MAX_CAUSES] for job in cause.first_jobs}
-    holds = (row for row in report.rows("held", "unknown") if row.queue is None)
     return Summary(
         now=from_unix_ms(report.now),
         read_at=read_at,
@@ -102,14 +101,24 @@ def read_summary(db: Database, command_db: str | None) -> Summary:
         warnings=warnings,
         causes=causes[:MAX_CAUSES],
         other_failures=other_failures + sum(cause.count for cause in causes[MAX_CAUSES:]),
-        versions={
-            row.name: version_of(row) for row in report.rows("given up") if row.name in listed
-        },
-        holds=[row.to_job(report.now) for row in islice(holds, MAX_HOLDS)],
+        versions=_find_versions(report, causes[:MAX_CAUSES]),
+        holds=_list_holds(report),
         workers=health.workers,
         schedules=health.schedules,
         history=_read_history(report.backend),
     )
+
+
+def _find_versions(report: Report, causes: Iterable[Cause]) -> dict[str, str]:
+    names = {job.name for each in causes if each.needs_only_retry() for job in each.first_jobs}
+    rows = (row for row in report.rows("given up") if row.name in names)
+    return {row.name: version_of(row) for row in islice(rows, len(names))}
+
+
+def _list_holds(report: Report) -> list[Job]:
+    count = sum(report.groups().get((None, None), {}).values())
+    rows = (row for row in report.rows("held", "unknown") if row.queue is None)
+    return [row.to_job(report.now) for row in islice(rows, min(count, MAX_HOLDS))]
 
 
 def _read_history(backend: Backend) -> RecentHistory | None:
