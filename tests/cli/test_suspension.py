@@ -3,11 +3,15 @@
 import os
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 from unittest import mock
+from urllib.parse import urlencode, urljoin
+from urllib.request import HTTPCookieProcessor, ProxyHandler, Request, build_opener
 
 from leasekit import add, hold
 from tests.cli.processes import wait_until_stopped, write_lock
+from tests.dashboard.support import Document
 from tests.support.commands import LEASES, CommandTest, Process, patched_leases, terminate_process
 from tests.support.slow import slow
 
@@ -87,6 +91,30 @@ class SuspensionTest(CommandTest):
         self.suspend_during_renewal(SLOW_TRANSACTIONS + REFUSE_RENEWALS, signal.SIGTSTP)
         ((epoch,),) = self.query("SELECT epoch FROM lease")
         self.assertGreater(epoch, 1, "the lease was never claimed again")
+
+    def test_suspension_waits_for_an_action_of_the_dashboard(self) -> None:
+        add("a", db=self.db)
+        program = patched_leases(SLOW_TRANSACTIONS.replace("0.03", "0.7"))  # longer than its poll
+        process = self.start_as_shell_job(
+            "dashboard", "-q", program=program, stdout=subprocess.PIPE
+        )
+        browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+        url = process.stdout.readline().strip()
+        browser.open(url).close()
+        url = urljoin(url, "job?name=a")
+        with browser.open(url) as page:
+            (form,) = Document(url, page.status, {}, page.read().decode()).forms["Cancel job"]
+        request = Request(url, urlencode(form).encode(), {"Sec-Fetch-Site": "same-origin"})
+        (marker := self.folder / "in_transaction").unlink(missing_ok=True)
+        with ThreadPoolExecutor() as pool:
+            response = pool.submit(browser.open, request)
+            self.wait_until(lambda: marker.exists() and self.is_locked(), "the action has begun")
+            process.send_signal(signal.SIGTSTP)
+            wait_until_stopped(self, process)
+            was_locked = self.is_locked()
+            process.send_signal(signal.SIGCONT)
+            response.result().close()
+        self.assertFalse(was_locked)
 
     def test_waiting_process_can_be_suspended(self) -> None:
         add("a", db=self.db)
