@@ -21,7 +21,7 @@ class Outdated(Exception):
 
 def version_of(row: StatusRow | None, steps: Iterable[Row] = ()) -> str:
     """Return the version of a name, which stays the same while a worker only renews its lease."""
-    state = row and (row.state, row.lease_epoch, row.attempts, row.due, row.finished_at)
+    state = row and (row.state, row.lease_epoch, row.due, row.finished_at)
     identity = row and (row.number, row.added_at)  # a forgotten name can be added again
     return hashlib.sha256(ascii((state, identity, list(steps))).encode()).hexdigest()
 

@@ -54,6 +54,20 @@ class ActionTest(DashboardTestCase):
         self.give_up("a")
         self.assert_outdated(page, "Retry job")
 
+    def test_job_that_was_cancelled_again_is_left_alone(self):
+        add("a")
+        cancel("a")
+        page = self.client.job("a")
+        retry("a")
+        self.clock.sleep(1)
+        cancel("a")
+        self.assert_outdated(page, "Retry job")
+
+    def test_hold_that_has_ended_since_is_left_alone(self):
+        with hold("a"):
+            page = self.client.job("a")
+        self.assertEqual(self.client.press(page, "Cancel hold").status, 409)
+
     def test_job_that_was_added_again_is_left_alone(self):
         add("a")
         page = self.client.job("a")
