@@ -37,6 +37,7 @@ MODULES = (  # in dependency order
 )
 STYLES = ("page", "timeline", "scheduler", "tables", "narrow", "print")
 COMMENTS = re.compile(r"(?s)\s*(?:/\*.*?\*/|// [^\n]*)")
+INDENTATION = re.compile(r"(?m)^ +")
 RECORD = re.compile(r'(<script type="application/octet-stream" id="record">)([^<]*)')
 MODULE_SYNTAX = re.compile(r"(?m)^import [^;]*;\n|^export ")
 
@@ -76,13 +77,13 @@ def record_page_data(results: JsonObject, on_progress: ProgressCallback) -> Json
 
 
 def bundle_sources() -> str:
-    """Return the HTML with all styles and scripts inlined, without comments or imports."""
+    """Return the HTML with all styles and scripts inlined, and stripped to fit the size limit."""
     page = (HERE / "page.html").read_text(encoding="utf-8")
     sources = [(HERE / f"{name}.js").read_text(encoding="utf-8") for name in MODULES]
     script = "\n".join(MODULE_SYNTAX.sub("", source) for source in sources)
     style = "\n".join((HERE / f"{name}.css").read_text(encoding="utf-8") for name in STYLES)
     for name, source in {"page.css": style, "page.js": script}.items():
-        page = page.replace(f"/* {name} */", COMMENTS.sub("", source))
+        page = page.replace(f"/* {name} */", INDENTATION.sub("", COMMENTS.sub("", source)))
     return page
 
 
