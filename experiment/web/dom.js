@@ -46,6 +46,16 @@ export function richText(text) {
 }
 
 /**
+ * Return whether any part of an element is within the height of the viewport.
+ *
+ * @param {Element} node
+ */
+export function isOnScreen(node) {
+  const { top, bottom } = node.getBoundingClientRect();
+  return bottom > 0 && top < window.innerHeight;
+}
+
+/**
  * Return the element with an ID, or throw if there is none.
  *
  * @param {string} id

@@ -15,7 +15,12 @@
  *     looks   whether clock reads are offered as separate moves
  *     seen    a hash of the results, to detect that they have changed since the link was created
  *
- * Both accept `lang`. Unknown parameters are ignored, so links from newer pages still open.
+ * A fragment can hold both sets, as well as:
+ *
+ *     lang    the language
+ *     show    the section to scroll to: `story` or, by default if there is a `way`, `play`
+ *
+ * Unknown parameters are ignored, so links from newer pages still open.
  *
  * @import { Frame } from "./recording.js"
  */
@@ -25,13 +30,19 @@ export function readFragment() {
 }
 
 /**
- * Replace the fragment without adding a history entry. An existing `lang` parameter is kept.
+ * Set some parameters and keep the others, without adding a history entry.
  *
- * @param {Record<string, string>} state
+ * @param {Record<string, string | null>} changes null removes a parameter
  */
-export function writeFragment(state) {
-  const lang = readFragment().get("lang");
-  const params = new URLSearchParams(lang ? { ...state, lang } : state);
+export function updateFragment(changes) {
+  const params = readFragment();
+  for (const [name, value] of Object.entries(changes)) {
+    if (value === null) {
+      params.delete(name);
+    } else {
+      params.set(name, value);
+    }
+  }
   history.replaceState(null, "", `#${params}`);
 }
 

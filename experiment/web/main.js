@@ -4,10 +4,10 @@
  * @import { Recording } from "./recording.js"
  */
 
-import { readFragment, writeFragment } from "./fragment.js";
+import { readFragment, updateFragment } from "./fragment.js";
 import { Scheduler } from "./scheduler.js";
 import { decodeRecording } from "./recording.js";
-import { byId } from "./dom.js";
+import { byId, isOnScreen } from "./dom.js";
 import { Walkthrough } from "./walkthrough.js";
 import { renderTables } from "./tables.js";
 import { format, messages } from "./messages.js";
@@ -21,19 +21,18 @@ function main(recording) {
 
   function loadFragment() {
     const params = readFragment();
-    setLanguage(params.get("lang") ?? navigator.language);
-    if (params.has("way")) {
-      scheduler.load(params);
-      byId("play").scrollIntoView();
+    setLanguage(preferredLanguage());
+    walkthrough.load(params);
+    scheduler.load(params);
+    if (params.has("way") && params.get("show") !== "story") {
+      scheduler.reveal();
     } else {
-      walkthrough.load(params);
       window.scrollTo({ top: 0 });
     }
   }
 
-  /** @param {string} language a language tag, such as "zh-CN" */
-  function setLanguage(language) {
-    const lang = language.startsWith("zh") ? "zh" : "en";
+  /** @param {string} lang "en" or "zh" */
+  function setLanguage(lang) {
     document.documentElement.lang = lang;
     document.title = document.querySelector("h1")?.innerText ?? "";
     for (const button of buttons) {
@@ -49,7 +48,7 @@ function main(recording) {
   for (const button of buttons) {
     const { language: lang = "en" } = button.dataset;
     button.addEventListener("click", () => {
-      writeFragment({ ...Object.fromEntries(readFragment()), lang });
+      updateFragment({ lang });
       setLanguage(lang);
     });
   }
@@ -59,9 +58,15 @@ function main(recording) {
   loadFragment();
 }
 
+/** Return the language that the URL or else the browser asks for: "en" or "zh". */
+function preferredLanguage() {
+  const tag = readFragment().get("lang") ?? navigator.language;
+  return tag.startsWith("zh") ? "zh" : "en";
+}
+
 /**
- * Step through the scheduler if it has focus, and through the walkthrough otherwise. Radio buttons
- * and the scrollable tables handle arrow keys themselves.
+ * Step through the section that is on screen. If both are, prefer the one that has focus. Radio
+ * buttons and the scrollable tables handle arrow keys themselves.
  *
  * @param {KeyboardEvent} event
  * @param {Walkthrough} walkthrough
@@ -75,9 +80,11 @@ function handleArrowKey(event, walkthrough, scheduler) {
     return;
   }
   event.preventDefault();
-  if (target.closest("#play")) {
+  const sections = [byId("story"), byId("play")].filter(isOnScreen);
+  const section = sections.find((candidate) => candidate.contains(target)) ?? sections.at(0);
+  if (section?.id === "play") {
     scheduler.goTo(scheduler.game.position + delta);
-  } else {
+  } else if (section?.id === "story") {
     walkthrough.goTo(walkthrough.step + delta);
   }
 }
@@ -85,6 +92,7 @@ function handleArrowKey(event, walkthrough, scheduler) {
 decodeRecording(byId("record").textContent ?? "")
   .then(main)
   .catch((error) => {
+    document.documentElement.lang = preferredLanguage();
     byId("load-error").textContent = format(messages().loadError, { error });
     byId("load-error").hidden = false;
   });

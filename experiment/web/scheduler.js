@@ -4,7 +4,7 @@
  * @import { Recording, Snapshot } from "./recording.js"
  */
 
-import { hashFrames, writeFragment } from "./fragment.js";
+import { hashFrames, updateFragment } from "./fragment.js";
 import { mustSeal } from "./frames.js";
 import { renderIndicators } from "./indicators.js";
 import { Game } from "./game.js";
@@ -18,6 +18,7 @@ import { format, formatTime, joinSentences, messages } from "./messages.js";
 
 const PLAYBACK_INTERVAL_MS = 700;
 const MIN_COLUMNS = 7;
+const DEFAULT_STRATEGY = "unfenced";
 const DEFAULT_GOAL = "window";
 const SCENE_PADDING_PX = 12;
 
@@ -25,12 +26,13 @@ export class Scheduler {
   /** @param {Recording} recording */
   constructor(recording) {
     this.recording = recording;
-    this.game = new Game(recording, "unfenced", DEFAULT_GOAL);
+    this.game = new Game(recording, DEFAULT_STRATEGY, DEFAULT_GOAL);
     this.picker = new StrategyPicker((strategy) => this.start(strategy, DEFAULT_GOAL));
     this.showAll = false; // whether every guarantee has an indicator, or only the goal
     this.timer = 0;
     this.hints = 0; // hints requested since the last move
-    this.notice = ""; // a warning about the link that was opened
+    /** @type {"linkUnknown" | "linkImpossible" | "linkOutdated" | null} */
+    this.linkWarning = null; // a message key, so that the text follows the language
     this.panel = new MovePanel((move) => {
       this.game.play(move);
       this.update();
@@ -65,16 +67,20 @@ export class Scheduler {
 
   /** Stop any playback and show the result of a user action. */
   update() {
+    this.stopPlayback();
+    this.refresh();
+  }
+
+  stopPlayback() {
     window.clearInterval(this.timer);
     byId("status").removeAttribute("aria-busy");
-    this.refresh();
   }
 
   /** Bring the hints, the best score, the display and the URL up to date with the game. */
   refresh() {
     const { game } = this;
     this.hints = 0;
-    this.notice = "";
+    this.linkWarning = null;
     if (game.isWon && game.goal === DEFAULT_GOAL) {
       this.picker.recordWin(game);
     }
@@ -85,7 +91,7 @@ export class Scheduler {
   updateUrl() {
     const { name, moves, goal, frames } = this.game;
     const looks = isChecked("split-reads") ? "on" : "off";
-    writeFragment({ way: name, moves, aim: goal, looks, seen: hashFrames(frames) });
+    updateFragment({ way: name, moves, aim: goal, looks, seen: hashFrames(frames), show: null });
   }
 
   /**
@@ -106,24 +112,31 @@ export class Scheduler {
    * @param {URLSearchParams} params
    */
   load(params) {
-    const name = params.get("way") ?? "";
+    this.stopPlayback();
+    this.hints = 0;
+    const name = params.get("way") ?? DEFAULT_STRATEGY;
     const goal = params.get("aim") ?? DEFAULT_GOAL;
-    const msg = messages();
     const isKnown =
-      Object.hasOwn(this.recording.games, name) && Object.hasOwn(msg.guarantees, goal);
+      Object.hasOwn(this.recording.games, name) && Object.hasOwn(messages().guarantees, goal);
     this.game = isKnown
       ? new Game(this.recording, name, goal, params.get("moves") ?? "")
-      : new Game(this.recording, "unfenced", DEFAULT_GOAL);
+      : new Game(this.recording, DEFAULT_STRATEGY, DEFAULT_GOAL);
     /** @type {HTMLInputElement} */ (byId("split-reads")).checked = params.get("looks") === "on";
     const isOutdated = params.has("seen") && params.get("seen") !== hashFrames(this.game.frames);
     if (!isKnown) {
-      this.notice = msg.linkUnknown;
+      this.linkWarning = "linkUnknown";
     } else if (this.game.unplayed) {
-      this.notice = msg.linkImpossible;
+      this.linkWarning = "linkImpossible";
     } else {
-      this.notice = isOutdated ? msg.linkOutdated : "";
+      this.linkWarning = isOutdated ? "linkOutdated" : null;
     }
     this.render();
+  }
+
+  /** Scroll to the scheduler, and focus it so that the keyboard continues from there. */
+  reveal() {
+    byId("play").scrollIntoView();
+    byId("play-name").focus({ preventScroll: true });
   }
 
   showAllIndicators() {
@@ -141,8 +154,7 @@ export class Scheduler {
   playDemo(name, guarantee) {
     this.start(name, guarantee);
     this.game.loadDemo();
-    byId("play").scrollIntoView();
-    byId("play-name").focus({ preventScroll: true });
+    this.reveal();
     if (matchMedia("(prefers-reduced-motion: reduce)").matches) {
       this.goTo(this.game.steps.length);
     } else {
@@ -163,7 +175,7 @@ export class Scheduler {
 
   /** The first hint shows the distance to the goal, and the second shows the next move. */
   showHint() {
-    window.clearInterval(this.timer);
+    this.stopPlayback();
     this.hints += 1;
     this.render();
   }
@@ -212,7 +224,8 @@ export class Scheduler {
     this.showAll ||= game.isWon;
     renderIndicators(frames, game.goal, this.showAll);
     const text = hints > 0 && !game.isWon ? hintText(game, solution, hints > 1) : statusText(game);
-    byId("status").replaceChildren(...richText(joinSentences(this.notice, text)));
+    const warning = this.linkWarning ? messages()[this.linkWarning] : "";
+    byId("status").replaceChildren(...richText(joinSentences(warning, text)));
     byId("rule").replaceChildren(...richText(describeRules(game)));
     const [headline, detail] = describeGoal(game);
     byId("goal-text").replaceChildren(

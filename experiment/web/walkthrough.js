@@ -5,7 +5,7 @@
  * @import { Frame, Recording, Scenario, Snapshot } from "./recording.js"
  */
 
-import { writeFragment } from "./fragment.js";
+import { readFragment, updateFragment } from "./fragment.js";
 import { renderTimeline, renderTranscript } from "./timeline.js";
 import { byId, element, richText } from "./dom.js";
 import { format, messages } from "./messages.js";
@@ -80,7 +80,8 @@ export class Walkthrough {
       this.render();
       document.querySelector("#story-timeline .new")?.scrollIntoView({ block: "nearest" });
       const fence = this.fence.checked ? "on" : "off";
-      writeFragment({ night: String(this.step), fence, wakes: this.scenario });
+      const show = readFragment().has("way") ? "story" : null;
+      updateFragment({ night: String(this.step), fence, wakes: this.scenario, show });
     }
   }
 

@@ -77,6 +77,24 @@ class LanguageTest(BrowserTestCase):
         press(page, "English")
         self.assertIn("report", page.title())
 
+    def test_url_and_link_warning_follow_each_language_switch(self) -> None:
+        page = self.open("#way=quorum")
+        for button, language, warning in (
+            ("中文", "zh", "这个链接"),
+            ("English", "en", "This link"),
+        ):
+            press(page, button)
+            self.assertIn(warning, text(page, "#status"))
+            self.assertEqual(fragment_param(page, "lang"), language)
+
+    def test_load_error_is_translated(self) -> None:
+        context = self.browser.new_context(offline=True)
+        self.addCleanup(context.close)
+        page = context.new_page()
+        page.add_init_script("delete window.DecompressionStream")
+        page.goto(f"{PAGE.as_uri()}#lang=zh")
+        self.assertIn("无法显示", page.get_by_role("alert").inner_text())
+
     def test_language_defaults_to_browser_locale_unless_url_sets_it(self) -> None:
         self.assertIn("报告", self.open(locale="zh-CN").title())
         self.assertIn("report", self.open("#lang=en", locale="zh-CN").title())

@@ -260,6 +260,37 @@ class LinkTest(BrowserTestCase):
             page = self.open("#way=fenced&moves=AttBA", viewport=size)
             self.assertTrue(all_in_viewport(page, ["#play-name", "#strategies"]), size)
 
+    def test_url_keeps_both_sections_and_opens_at_the_one_used_last(self) -> None:
+        page = self.open("#way=fenced&moves=AttBA")
+        for button, moves, section in (("Next", "AttBA", "#next"), ("Undo", "AttB", "#play-name")):
+            press(page, button)
+            self.assertEqual(fragment_param(page, "moves"), moves)
+            reopened = self.open(page.evaluate("location.hash"))
+            self.assertEqual(text(reopened, "#story-progress"), "1 / 7")
+            self.assertEqual(text(reopened, "#play-list"), text(page, "#play-list"))
+            self.assertTrue(all_in_viewport(reopened, [section]), button)
+
+    def test_arrow_keys_step_through_the_section_on_screen(self) -> None:
+        for height in (900, 3000):  # the taller window shows both sections
+            page = self.open("#way=fenced&moves=AttBA", viewport={"width": 1280, "height": height})
+            for key, moves in (("Right", "AttBA"), ("Left", "AttB"), ("Right", "AttBA")):
+                page.keyboard.press(f"Arrow{key}")
+                self.assertEqual(fragment_param(page, "moves"), moves, height)
+            self.assertEqual(text(page, "#story-progress"), "0 / 7")
+        page.set_viewport_size(PHONE)
+        page.evaluate("window.scrollTo(0, 0)")
+        page.keyboard.press("ArrowRight")
+        self.assertEqual(text(page, "#story-progress"), "1 / 7")
+
+    def test_opening_a_link_stops_a_running_demo(self) -> None:
+        page = self.open(reduced_motion="no-preference")
+        page.clock.install()
+        page.locator("#guarantees .window button").first.click()
+        page.evaluate("location.hash = 'way=sealed&moves=A'")
+        page.get_by_text("It must seal").wait_for()
+        page.clock.run_for(5000)
+        self.assertEqual(page.evaluate("location.hash"), "#way=sealed&moves=A")
+
     def test_existing_links_open_without_a_warning(self) -> None:
         for fragment, expected in (
             ("#way=fenced&moves=AttBA&aim=window&seen=1yb7xqw", "accepted"),
