@@ -24,6 +24,7 @@ MODULES = (  # in dependency order
     "model",
     "search",
     "game",
+    "undo",
     "panel",
     "violations",
     "status",

@@ -226,6 +226,7 @@ export const CHINESE = {
   requiredOrder: "先获得租约的进程，要在另一个进程获得租约之后、写入之前写入。",
   nextStep: "下一步：{move}。",
   firstStep: "先让一个进程申请租约。这里的租约只有两分钟。",
+  undoTip: "按**撤销**可回到之前的调度。",
   leaseHeld: "到 {time} 为止，任务归 {who}。推进时钟即可模拟 {who} 暂停。",
   leaseExpired: "{who} 的租约过期了，暂停的进程却不知道。现在其他进程可以申请租约了。",
   bothAssumeLease: "现在**两个进程都**以为任务归自己：没人通知过 {who}。",

@@ -276,6 +276,7 @@ export const ENGLISH = {
     "The first worker must write after the second has acquired the lease, but before the second writes.",
   nextStep: "Next step: {move}.",
   firstStep: "Start by letting a worker claim the lease. Here, a lease lasts two minutes.",
+  undoTip: "Press **Undo** to return to the previous schedule.",
   leaseHeld: "{who} holds the lease until {time}. To simulate a pause in {who}, advance the clock.",
   leaseExpired:
     "{who}’s lease has expired, but {who} has not noticed. Another worker can now claim the lease.",

@@ -74,6 +74,7 @@ export class Game {
    * Apply a move and discard the redo history. An impossible move is ignored.
    *
    * @param {string} move
+   * @returns {boolean} whether the move was possible
    */
   play(move) {
     const next = nextSteps(this.model, this.state).find((step) => step.move === move);
@@ -82,6 +83,7 @@ export class Game {
       this.position += 1;
       this.isDemo = false;
     }
+    return Boolean(next);
   }
 
   /**

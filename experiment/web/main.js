@@ -82,10 +82,15 @@ function handleArrowKey(event, walkthrough, scheduler) {
   event.preventDefault();
   const sections = [byId("story"), byId("play")].filter(isOnScreen);
   const section = sections.find((candidate) => candidate.contains(target)) ?? sections.at(0);
-  if (section?.id === "play") {
-    scheduler.goTo(scheduler.game.position + delta);
-  } else if (section?.id === "story") {
+  if (!section) {
+    return;
+  }
+  if (section.id === "story") {
     walkthrough.goTo(walkthrough.step + delta);
+  } else if (delta < 0) {
+    scheduler.undo();
+  } else {
+    scheduler.redo();
   }
 }
 

@@ -14,6 +14,7 @@ import { renderTimeline, renderTranscript } from "./timeline.js";
 import { byId, element, richText } from "./dom.js";
 import { describeGoal, describeRules, hintText, statusText } from "./status.js";
 import { StrategyPicker } from "./strategies.js";
+import { UndoHistory } from "./undo.js";
 import { format, formatTime, joinSentences, messages } from "./messages.js";
 
 const PLAYBACK_INTERVAL_MS = 700;
@@ -26,7 +27,7 @@ export class Scheduler {
   /** @param {Recording} recording */
   constructor(recording) {
     this.recording = recording;
-    this.game = new Game(recording, DEFAULT_STRATEGY, DEFAULT_GOAL);
+    this.history = new UndoHistory(new Game(recording, DEFAULT_STRATEGY, DEFAULT_GOAL));
     this.picker = new StrategyPicker((strategy) => this.start(strategy, DEFAULT_GOAL));
     this.showAll = false; // whether every guarantee has an indicator, or only the goal
     this.timer = 0;
@@ -34,15 +35,19 @@ export class Scheduler {
     /** @type {"linkUnknown" | "linkImpossible" | "linkOutdated" | null} */
     this.linkWarning = null; // a message key, so that the text follows the language
     this.panel = new MovePanel((move) => {
-      this.game.play(move);
+      this.history.play(move);
       this.update();
     });
     this.addListeners();
   }
 
+  get game() {
+    return this.history.game;
+  }
+
   addListeners() {
-    byId("undo").addEventListener("click", () => this.goTo(this.game.position - 1));
-    byId("redo").addEventListener("click", () => this.goTo(this.game.position + 1));
+    byId("undo").addEventListener("click", () => this.undo());
+    byId("redo").addEventListener("click", () => this.redo());
     byId("restart").addEventListener("click", () => this.goTo(0));
     byId("hint").addEventListener("click", () => this.showHint());
     byId("copy").addEventListener("click", () => this.copyLink());
@@ -57,12 +62,16 @@ export class Scheduler {
   }
 
   /**
+   * Start a game, unless the current one has the same model and goal.
+   *
    * @param {string} name the model name
    * @param {string} goal the guarantee to violate
    */
   start(name, goal) {
-    this.game = new Game(this.recording, name, goal);
-    this.update();
+    if (name !== this.game.name || goal !== this.game.goal) {
+      this.history.start(new Game(this.recording, name, goal));
+      this.update();
+    }
   }
 
   /** Stop any playback and show the result of a user action. */
@@ -94,16 +103,24 @@ export class Scheduler {
     updateFragment({ way: name, moves, aim: goal, looks, seen: hashFrames(frames), show: null });
   }
 
-  /**
-   * Undo or redo steps. A position that is out of range is ignored.
-   *
-   * @param {number} position
-   */
-  goTo(position) {
-    if (position >= 0 && position <= this.game.steps.length) {
-      this.game.position = position;
+  undo() {
+    if (this.history.canUndo) {
+      this.history.undo();
       this.update();
     }
+  }
+
+  redo() {
+    if (this.history.canRedo) {
+      this.history.redo();
+      this.update();
+    }
+  }
+
+  /** @param {number} position the number of the current game's steps to apply */
+  goTo(position) {
+    this.game.position = position;
+    this.update();
   }
 
   /**
@@ -118,14 +135,15 @@ export class Scheduler {
     const goal = params.get("aim") ?? DEFAULT_GOAL;
     const isKnown =
       Object.hasOwn(this.recording.games, name) && Object.hasOwn(messages().guarantees, goal);
-    this.game = isKnown
+    const game = isKnown
       ? new Game(this.recording, name, goal, params.get("moves") ?? "")
       : new Game(this.recording, DEFAULT_STRATEGY, DEFAULT_GOAL);
+    this.history = new UndoHistory(game);
     /** @type {HTMLInputElement} */ (byId("split-reads")).checked = params.get("looks") === "on";
-    const isOutdated = params.has("seen") && params.get("seen") !== hashFrames(this.game.frames);
+    const isOutdated = params.has("seen") && params.get("seen") !== hashFrames(game.frames);
     if (!isKnown) {
       this.linkWarning = "linkUnknown";
-    } else if (this.game.unplayed) {
+    } else if (game.unplayed) {
       this.linkWarning = "linkImpossible";
     } else {
       this.linkWarning = isOutdated ? "linkOutdated" : null;
@@ -152,8 +170,10 @@ export class Scheduler {
    * @param {string} guarantee
    */
   playDemo(name, guarantee) {
-    this.start(name, guarantee);
-    this.game.loadDemo();
+    const demo = new Game(this.recording, name, guarantee);
+    demo.loadDemo();
+    this.history.start(demo);
+    this.update();
     this.reveal();
     if (matchMedia("(prefers-reduced-motion: reduce)").matches) {
       this.goTo(this.game.steps.length);
@@ -225,7 +245,8 @@ export class Scheduler {
     renderIndicators(frames, game.goal, this.showAll);
     const text = hints > 0 && !game.isWon ? hintText(game, solution, hints > 1) : statusText(game);
     const warning = this.linkWarning ? messages()[this.linkWarning] : "";
-    byId("status").replaceChildren(...richText(joinSentences(warning, text)));
+    const undoTip = game.position === 0 && this.history.hasEarlierGame ? messages().undoTip : "";
+    byId("status").replaceChildren(...richText(joinSentences(warning, text, undoTip)));
     byId("rule").replaceChildren(...richText(describeRules(game)));
     const [headline, detail] = describeGoal(game);
     byId("goal-text").replaceChildren(
@@ -253,8 +274,8 @@ export class Scheduler {
     const { game, picker } = this;
     const msg = messages();
     picker.render(game.strategy);
-    byId("undo").setAttribute("aria-disabled", String(game.position === 0));
-    byId("redo").setAttribute("aria-disabled", String(game.position === game.steps.length));
+    byId("undo").setAttribute("aria-disabled", String(!this.history.canUndo));
+    byId("redo").setAttribute("aria-disabled", String(!this.history.canRedo));
     byId("restart").setAttribute("aria-disabled", String(game.position === 0));
     byId("copy").textContent = msg.copy;
     const next = picker.names.indexOf(picker.next(game.strategy)) + 1;

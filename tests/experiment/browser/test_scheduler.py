@@ -198,6 +198,38 @@ class ControlsTest(BrowserTestCase):
             history.append(fragment_param(page, "moves"))
         self.assertEqual(history, ["AttB", "Att", "AttB", ""])
 
+    def test_selecting_the_current_strategy_keeps_the_schedule(self) -> None:
+        page = self.open("#way=fenced&moves=AttB")
+        press(page, "3. Fenced write")
+        self.assertEqual(fragment_param(page, "moves"), "AttB")
+
+    def test_replacing_the_schedule_can_be_undone_and_redone(self) -> None:
+        for model, selectors in (
+            ("fenced", [".strategy:nth-child(1)", ".strategy:nth-child(2)"]),
+            ("fenced", ["#next-strategy"]),
+            ("fenced", ["#guarantees .window .cell >> nth=0", "#guarantees .late .cell >> nth=0"]),
+            ("fenced.sink", [".strategy:nth-child(3)"]),
+            ("fenced.sink", ["#reconcile"]),
+        ):
+            page = self.open(f"#way={model}&moves=AttBA")
+            for selector in selectors:
+                page.locator(selector).click()
+            replacement = fragment_param(page, "way")
+            page.locator("#restart").click(force=True)  # enabled only after a demo
+            self.assertIn("Press Undo to return", text(page, "#status"), selectors)
+            press(page, "Undo")
+            self.assertEqual(
+                (fragment_param(page, "way"), fragment_param(page, "moves")), (model, "AttBA")
+            )
+            press(page, "Redo")
+            self.assertEqual(fragment_param(page, "way"), replacement)
+
+    def test_new_move_discards_an_undone_change_of_strategy(self) -> None:
+        page = self.open("#way=fenced&moves=A")
+        press(page, "4. Sealed takeover", "Undo")
+        play(page, "t")
+        self.assertEqual(page.locator("#redo").get_attribute("aria-disabled"), "true")
+
     def test_game_can_be_played_with_the_keyboard(self) -> None:
         page = self.open()
         focused = "document.activeElement.dataset.move"
