@@ -29,6 +29,7 @@ export class Game {
     this.steps = steps;
     this.position = steps.length; // the number of applied steps; the rest can be redone
     this.isDemo = false; // whether the steps come from loadDemo() instead of the user
+    this.isOwnWork = false; // whether the user chose every step, with none from a link or a demo
   }
 
   get strategy() {
@@ -79,6 +80,7 @@ export class Game {
   play(move) {
     const next = nextSteps(this.model, this.state).find((step) => step.move === move);
     if (next) {
+      this.isOwnWork ||= this.position === 0;
       this.steps = [...this.applied, next];
       this.position += 1;
       this.isDemo = false;

@@ -90,7 +90,7 @@ export class Scheduler {
     const { game } = this;
     this.hints = 0;
     this.linkWarning = null;
-    if (game.isWon && game.goal === DEFAULT_GOAL) {
+    if (game.isWon && game.isOwnWork && game.goal === DEFAULT_GOAL) {
       this.picker.recordWin(game);
     }
     this.render();

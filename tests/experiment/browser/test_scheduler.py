@@ -170,6 +170,21 @@ class GuidanceTest(BrowserTestCase):
             press(page, "2. Check then write")
             self.assertEqual(page.locator(".indicator:visible").count(), 6)
 
+    def test_best_score_counts_only_schedules_played_from_the_start(self) -> None:
+        page = self.open("#way=unfenced&moves=AttBA")
+        scores = page.locator(".strategy b")
+        press(page, "Undo", "Redo")
+        self.assertEqual(scores.all_inner_texts(), [], "a shared link")
+        page.locator("#guarantees .window button").first.click()
+        self.assertEqual(scores.all_inner_texts(), [], "a demo")
+        last_move = fragment_param(page, "moves")[-1]
+        press(page, "Undo")
+        play(page, last_move)
+        self.assertEqual(scores.all_inner_texts(), [], "a demo with its last step repeated")
+        press(page, "Start again")
+        play(page, "AttBBA")
+        self.assertEqual(scores.all_inner_texts(), ["6 steps"])
+
     def test_hints_lead_to_the_goal_and_dead_ends_are_reported(self) -> None:
         for model in ("unfenced", "check_then_write", "fenced"):
             page = self.open(f"#way={model}")
