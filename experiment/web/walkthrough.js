@@ -26,11 +26,12 @@ export class Walkthrough {
     this.scenarios = scenarios;
     this.step = 0;
     this.isAtEnd = false; // stored, because `lastStep` changes as soon as a scenario is selected
+    this.furthestFencedStep = 0;
     this.fence = /** @type {HTMLInputElement} */ (byId("fence"));
     this.radios = /** @type {HTMLInputElement[]} */ ([
       ...byId("scenarios").querySelectorAll("input"),
     ]);
-    this.fence.addEventListener("change", () => this.goTo(this.step));
+    this.fence.addEventListener("change", () => this.toggleFence());
     byId("scenarios").addEventListener("change", () =>
       this.goTo(this.isAtEnd ? this.lastStep : this.step),
     );
@@ -67,17 +68,28 @@ export class Walkthrough {
       radio.checked = radio.value === (isKnown ? scenario : DEFAULT_SCENARIO);
     }
     this.fence.checked = params.get("fence") === "on";
-    this.step = Math.max(0, Math.min(this.lastStep, Math.trunc(Number(params.get("night"))) || 0));
+    this.setStep(Math.max(0, Math.trunc(Number(params.get("night"))) || 0));
+  }
+
+  /** The fenced steps define the epoch and the fence, so do not skip any that are still unread. */
+  toggleFence() {
+    this.goTo(this.fence.checked ? Math.min(this.step, this.furthestFencedStep) : this.step);
+  }
+
+  /** @param {number} step limited to the last step */
+  setStep(step) {
+    this.step = Math.min(step, this.lastStep);
     this.isAtEnd = this.step === this.lastStep;
+    if (this.fence.checked) {
+      this.furthestFencedStep = Math.max(this.furthestFencedStep, this.step);
+    }
     this.render();
   }
 
   /** @param {number} step ignored if negative, and limited to the last step */
   goTo(step) {
     if (step >= 0) {
-      this.step = Math.min(step, this.lastStep);
-      this.isAtEnd = this.step === this.lastStep;
-      this.render();
+      this.setStep(step);
       document.querySelector("#story-timeline .new")?.scrollIntoView({ block: "nearest" });
       const fence = this.fence.checked ? "on" : "off";
       const show = readFragment().has("way") ? "story" : null;

@@ -39,11 +39,25 @@ class WalkthroughTest(BrowserTestCase):
         self.assertIn("Neither write failed", text(page, "#story-caption"))
         self.assertEqual(page.locator("#story-timeline .violation").count(), 2)
         page.get_by_role("switch", name="Fence").click()
+        press(page, *["Next"] * 7)
         self.assertIn("B’s report is preserved", text(page, "#story-caption"))
         self.assertEqual(page.locator("#story-timeline .violation").count(), 0)
         self.assertIn("sink.write", text(page, "#takeaway"))
         press(page, "Back")
         self.assertIn("the write is rejected", text(page, "#story-caption"))
+
+    def test_turning_on_the_fence_skips_no_unseen_step(self) -> None:
+        page = self.open("#night=7")
+        fence = page.get_by_role("switch", name="Fence")
+        fence.check()
+        self.assertIn("its epoch (fencing token)", text(page, "#story-caption"))
+        self.assertIn("1 < 2: rejected", text(page, "#story-timeline"))
+        press(page, "Next", "Next")
+        fence.uncheck()
+        self.assertEqual(text(page, "#story-progress"), "2 / 7")
+        press(page, "Next", "Next")
+        fence.check()
+        self.assertEqual(text(page, "#story-progress"), "2 / 7")
 
     def test_writes_show_the_epoch_comparison(self) -> None:
         page = self.open("#night=6&fence=on")
@@ -55,7 +69,8 @@ class WalkthroughTest(BrowserTestCase):
         self.assertIn("2 > 1: accepted", text(page, "#story-timeline .box.new"))
 
     def test_report_is_lost_only_after_the_longest_pause_without_fencing(self) -> None:
-        page = self.open("#night=7")
+        page = self.open("#night=7&fence=on")
+        page.get_by_role("switch", name="Fence").uncheck()
         lost = []
         for _ in range(2):
             for time in RESUME_TIMES:
@@ -124,10 +139,10 @@ class WalkthroughTest(BrowserTestCase):
             (1280, f"#back, #next, #fence, {below}", 0),
             (360, below, 1),
         ):
-            page = self.open(f"#night={first}", viewport={"width": width, "height": 740})
+            page = self.open("#night=7&fence=on", viewport={"width": width, "height": 740})
             positions = [page_offsets(page, selector)]
             steps = 7 - first
-            for button in ["#next"] * steps + ["#fence"] + ["#back"] * steps:
+            for button in ["#back"] * steps + ["#fence"] + ["#next"] * steps + ["#fence"]:
                 page.locator(button).click()
                 positions.append(page_offsets(page, selector))
             self.assertEqual(
