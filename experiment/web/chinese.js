@@ -217,6 +217,8 @@ export const CHINESE = {
   goalImpossible:
     "**在这种策略下，目标无法达成。**所有 **{total}** 种交错顺序都用 `leases.py` 实测过，旧报告一次也没被接受。",
   fenceRejection: "**{n} < {highest}：拒绝。**{who} 的 epoch 是 {n}，接收方已经见过 {highest}。",
+  conflictRejection: "**拒绝。**接收方已有另一份报告，其 epoch 与 {who} 的相同。",
+  tryWrite: "{who} 仍以为自己持有租约。让 {who} 写入，看看是否会被接受。",
   mustSeal: "{who} 获得了租约。它先提升接收方的围栏，然后才开始。",
   writeBeforeSeal:
     "**{other} 获得了租约，但还没开始：**接收方还没有见过它的 epoch。所以 {who} 的报告还不算旧报告：{other} 开始时会看到它。",
@@ -229,6 +231,9 @@ export const CHINESE = {
   undoTip: "按**撤销**可回到之前的调度。",
   leaseHeld: "到 {time} 为止，任务归 {who}。推进时钟即可模拟 {who} 暂停。",
   leaseExpired: "{who} 的租约过期了，暂停的进程却不知道。现在其他进程可以申请租约了。",
+  leaseFree: "目前没有进程持有租约。",
+  leaseAbandoned: "租约表显示 {who} 持有租约至 {time}，但 {who} 并没有在执行任务。",
+  jobDone: "租约表显示 {who} 已完成任务。",
   bothAssumeLease: "现在**两个进程都**以为任务归自己：没人通知过 {who}。",
   copy: "复制链接",
   copyDone: "已复制",

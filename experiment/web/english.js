@@ -266,6 +266,9 @@ export const ENGLISH = {
     "**The goal is impossible with this strategy.** All **{total}** interleavings were checked against `leases.py`, and none has an accepted stale write.",
   fenceRejection:
     "**{n} < {highest}: rejected.** {who}’s epoch is {n}, and the sink’s fence is {highest}.",
+  conflictRejection: "**Rejected.** The sink already has a different report with {who}’s epoch.",
+  tryWrite:
+    "{who} still assumes that it holds the lease. Let {who} write, and see whether the write is accepted.",
   mustSeal: "{who} holds the lease. It must seal the sink before it starts work.",
   writeBeforeSeal:
     "**{other} holds the lease but has not started**, because it has not sealed the sink yet. {who}’s write is therefore not stale: {other} will see it when it starts.",
@@ -280,6 +283,10 @@ export const ENGLISH = {
   leaseHeld: "{who} holds the lease until {time}. To simulate a pause in {who}, advance the clock.",
   leaseExpired:
     "{who}’s lease has expired, but {who} has not noticed. Another worker can now claim the lease.",
+  leaseFree: "No worker holds the lease.",
+  leaseAbandoned:
+    "The lease table lists {who} as the holder until {time}, but {who} is not working on the job.",
+  jobDone: "The lease table shows that {who} has completed the job.",
   bothAssumeLease:
     "**Both** workers now assume that they hold the lease: {who} is not notified that it has lost it.",
 

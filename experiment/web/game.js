@@ -50,15 +50,18 @@ export class Game {
     return this.steps.slice(0, this.position);
   }
 
+  /** The applied steps, except clock ticks. */
+  get calls() {
+    return this.applied.filter((step) => step.move !== "t");
+  }
+
   /**
-   * One frame for each applied step, except clock ticks.
+   * One frame for each of `calls`.
    *
    * @returns {Frame[]}
    */
   get frames() {
-    return this.applied
-      .filter((step) => step.move !== "t")
-      .map((step) => toFrame(this.model, step));
+    return this.calls.map((step) => toFrame(this.model, step));
   }
 
   /** The number of steps it took to reach the goal, or 0 if it has not been reached. */

@@ -6,7 +6,7 @@
  * @import { Game } from "./game.js"
  */
 
-import { mustSeal, newViolations, violationsIn } from "./frames.js";
+import { mustSeal, newViolations, toFrame, violationsIn } from "./frames.js";
 import { explainViolation } from "./violations.js";
 import { stepLabel } from "./panel.js";
 import { compareEpochs, isAcceptedWrite, isRejectedWrite } from "./labels.js";
@@ -46,7 +46,7 @@ export function statusText(game) {
   const { frames, position, isDemo, steps } = game;
   const last = frames.at(-1);
   if (!last) {
-    return messages().firstStep;
+    return position > 0 && isDeadEnd(game) ? deadEndText(game) : messages().firstStep;
   }
   const index = findViolation(game);
   if (index >= 0) {
@@ -63,7 +63,10 @@ export function statusText(game) {
   if (isRejectedWrite(last)) {
     return joinSentences(explainRejection(last), staleComparison(last) ? impossibleText(game) : "");
   }
-  return explainEarlyWrite(last) || (isDeadEnd(game) ? deadEndText(game) : describeHolder(game));
+  if (isDeadEnd(game)) {
+    return explainEarlyWrite(last) || suggestRejectedWrite(game) || deadEndText(game);
+  }
+  return explainEarlyWrite(last) || describeHolder(game);
 }
 
 /**
@@ -95,6 +98,16 @@ function deadEndText({ goal, model }) {
     msg.goalUnreachable,
     goal === "window" && !model.case ? msg.requiredOrder : "",
   );
+}
+
+/**
+ * Suggest a write that would be rejected, because the rejection shows why the goal is out of reach.
+ *
+ * @param {Game} game
+ */
+function suggestRejectedWrite({ model, state }) {
+  const write = nextSteps(model, state).find((step) => isRejectedWrite(toFrame(model, step)));
+  return write ? format(messages().tryWrite, { who: `{${write.actor}}` }) : "";
 }
 
 /**
@@ -152,7 +165,7 @@ function impossibleText(game) {
 }
 
 /**
- * Describe which worker holds the lease, or wrongly assumes that it does.
+ * Describe which worker holds the lease, or wrongly assumes that it does. This always applies.
  *
  * @param {Game} game
  */
@@ -161,19 +174,23 @@ function describeHolder({ model, state }) {
   const [row] = model.values[state.leases];
   const nodes = state.workers.map((id) => model.nodes[id]);
   const beliefs = nodes.map((node) => model.values[node.belief]);
-  if (!row || row.result || !row.deadline) {
-    return "";
+  if (row?.result) {
+    return format(msg.jobDone, { who: `{${row.owner}}` });
   }
+  if (!row?.deadline) {
+    return msg.leaseFree;
+  }
+  const values = { who: `{${row.owner}}`, time: formatTime(row.deadline) };
+  const isExpired = state.tick >= row.deadline;
   const holder = "AB".indexOf(row.owner);
   const isPending = holder >= 0 && mustSeal(model, nodes[holder]);
   if (!beliefs[holder] && !isPending) {
-    return "";
+    return isExpired ? msg.leaseFree : format(msg.leaseAbandoned, values);
   }
   if (beliefs.every(Boolean)) {
     return format(msg.bothAssumeLease, { who: row.owner === "A" ? "{B}" : "{A}" });
   }
-  const values = { who: `{${row.owner}}`, time: formatTime(row.deadline) };
-  if (state.tick >= row.deadline) {
+  if (isExpired) {
     return format(msg.leaseExpired, values);
   }
   return format(isPending ? msg.mustSeal : msg.leaseHeld, values);
@@ -225,11 +242,11 @@ function staleComparison(frame) {
 
 /** @param {Frame} frame a rejected write */
 function explainRejection(frame) {
-  const { guardRejection, fenceRejection } = messages();
+  const { guardRejection, fenceRejection, conflictRejection } = messages();
   const epochs = staleComparison(frame);
   const values = { who: `{${frame.actor}}`, other: `{${frame.leases[0].owner}}`, ...epochs };
   if (frame.call === "write") {
-    return format(fenceRejection, values);
+    return format(epochs ? fenceRejection : conflictRejection, values);
   }
   return format(epochs ? guardRejection.superseded : guardRejection.expired, values);
 }

@@ -3,6 +3,7 @@
  *
  * @import { Frame } from "./recording.js"
  * @import { Game } from "./game.js"
+ * @import { Model, State } from "./model.js"
  */
 
 import { newViolations } from "./frames.js";
@@ -17,9 +18,10 @@ const BY_SEVERITY = ["split", "overwrite", "window", "twice", "stuck"];
  * @param {number} index the frame of the offending call
  */
 export function explainViolation(game, index) {
-  const { goal, frames, model, isDemo, state, wonAt } = game;
+  const { goal, frames, model, isDemo, wonAt } = game;
   const msg = messages();
   const frame = frames[index];
+  const { state } = game.calls[index]; // later steps may have changed `game.state`
   const violated = newViolations(frames, index);
   const order = ["window", "late"].includes(goal) ? BY_SEVERITY : [goal, ...BY_SEVERITY];
   const worst = order.find((name) => violated.includes(name));
@@ -28,35 +30,35 @@ export function explainViolation(game, index) {
     : joinSentences(format(msg.violations.late, placeholders(frame)), msg.remedies.none);
   return joinSentences(
     violated.includes(goal) && !isDemo ? format(msg.goalReachedIn, { n: wonAt }) : "",
-    worst
-      ? joinSentences(describeEffect(game, worst, frame), describeRemedy(game, worst, frame))
-      : "",
+    worst ? describeEffect(worst, frame) : "",
+    worst === "stuck" ? describeStuck(model, state, frame) : "",
+    worst ? describeRemedy(game, worst, frame) : "",
     violated.includes("late") ? late : "",
     worst && model.case && !state.restored ? msg.alsoWithoutRestore : "",
   );
 }
 
 /**
- * @param {Game} game
  * @param {string} guarantee
  * @param {Frame} frame
  */
-function describeEffect(game, guarantee, frame) {
+function describeEffect(guarantee, frame) {
   const templates = messages().violations;
   const text = format(
     templates[/** @type {keyof typeof templates} */ (guarantee)],
     placeholders(frame),
   );
-  return joinSentences(`!!${text}!!`, guarantee === "stuck" ? describeStuck(game, frame) : "");
+  return `!!${text}!!`;
 }
 
 /**
  * List the calls and results of a new worker, C, that runs alone and fails to complete the job.
  *
- * @param {Game} game
+ * @param {Model} model
+ * @param {State} state the state from which C starts
  * @param {Frame} frame
  */
-function describeStuck({ model, state }, frame) {
+function describeStuck(model, state, frame) {
   const { colon, comma, period } = messages();
   const calls = model.stuck.get(`${state.leases},${state.sink}`) ?? [];
   const parts = calls.map(([callId, resultId]) => {

@@ -137,6 +137,35 @@ class OutcomeTest(BrowserTestCase):
             self.assertIn(expected, status, fragment)
             self.assertNotIn(unexpected, status, fragment)
 
+    def test_dead_end_is_not_reported_before_a_rejection(self) -> None:
+        page = self.open("#way=fenced&moves=AttB")
+        for _ in ("write", "complete"):
+            play(page, "B")
+            self.assertIn("Let A write", text(page, "#status"))
+            self.assertNotIn("no longer reachable", text(page, "#status"))
+
+    def test_status_describes_a_lease_that_no_running_worker_holds(self) -> None:
+        for fragment, expected in (
+            ("unfenced&moves=AttBBB", "B has completed the job"),
+            ("unfenced&moves=Ac", "No worker holds the lease"),
+            ("fenced.lease&moves=AlAAptt", "No worker holds the lease"),
+            ("fenced.lease&moves=AlAAp", "lists A as the holder until 12:02"),
+        ):
+            self.assertIn(expected, text(self.open(f"#way={fragment}"), "#status"), fragment)
+
+    def test_violation_is_explained_as_it_was_when_it_happened(self) -> None:
+        for fragment, later_moves, expected in (
+            ("fenced.lease&aim=stuck&moves=lAAp", "BB", "C: claims the lease: epoch 2"),
+            ("fenced.sink&moves=fAttBA", "p", "even without a restore"),
+        ):
+            page = self.open(f"#way={fragment}")
+            play(page, later_moves)
+            self.assertIn(expected, text(page, "#status"), fragment)
+
+    def test_write_with_a_reissued_epoch_is_explained_as_a_conflict(self) -> None:
+        status = text(self.open("#way=fenced.lease&moves=lApBBA"), "#status")
+        self.assertIn("Rejected. The sink already has a different report with A’s epoch", status)
+
     def test_demo_shows_the_interleaving_count_only_at_its_end(self) -> None:
         page = self.open()
         page.locator("#guarantees .split button").first.click()

@@ -18,6 +18,10 @@ async ([models, seed, count]) => {
       (indicator) => indicator.classList[1],
     );
     const status = document.querySelector("#status")?.textContent ?? "";
+    // An empty status, an unfilled placeholder or an empty list
+    if (/^$|[{}]|: \./.test(status)) {
+      throw new Error(`incomplete status at ${location.hash}: "${status}"`);
+    }
     const isNew = broken.length > violationCount;
     violationCount = broken.length;
     return {
