@@ -11,7 +11,7 @@ import { Game } from "./game.js";
 import { MovePanel } from "./panel.js";
 import { isRejectedWrite } from "./labels.js";
 import { renderTimeline, renderTranscript } from "./timeline.js";
-import { byId, element, richText } from "./dom.js";
+import { byId, element, isOnScreen, richText } from "./dom.js";
 import { describeGoal, describeRules, hintText, statusText } from "./status.js";
 import { StrategyPicker } from "./strategies.js";
 import { UndoHistory } from "./undo.js";
@@ -155,6 +155,9 @@ export class Scheduler {
   reveal() {
     byId("play").scrollIntoView();
     byId("play-name").focus({ preventScroll: true });
+    if (this.linkWarning || this.game.isDemo) {
+      scrollToStatus();
+    }
   }
 
   showAllIndicators() {
@@ -174,20 +177,24 @@ export class Scheduler {
     demo.loadDemo();
     this.history.start(demo);
     this.update();
-    this.reveal();
     if (matchMedia("(prefers-reduced-motion: reduce)").matches) {
       this.goTo(this.game.steps.length);
     } else {
       this.timer = window.setInterval(() => this.advanceDemo(), PLAYBACK_INTERVAL_MS);
     }
+    this.reveal();
   }
 
   /** Show the demo's next step. Screen readers announce only the last one. */
   advanceDemo() {
+    const isWatching = isOnScreen(byId("scene")) && isOnScreen(byId("status"));
     this.game.position += 1;
     const isAtEnd = this.game.position >= this.game.steps.length;
     byId("status").setAttribute("aria-busy", String(!isAtEnd));
     this.refresh();
+    if (isWatching) {
+      scrollToStatus(); // a longer text can extend below the screen
+    }
     if (isAtEnd) {
       window.clearInterval(this.timer);
     }
@@ -307,6 +314,11 @@ function describeBelief(belief, isPending) {
     return format(assumesLease, { time: formatTime(deadline) });
   }
   return isPending ? notStarted : noLease;
+}
+
+/** Scroll no further than is needed to show the whole status line. */
+function scrollToStatus() {
+  byId("status").scrollIntoView({ block: "nearest" });
 }
 
 /** @param {string} id */

@@ -34,14 +34,13 @@ export function renderTables(cells, playDemo) {
     })),
   );
   const restoreTable = createTable(groups, restoreColumns, cells, playDemo);
-  const reconciledRow = element(
-    "tr",
-    "reconciled",
-    element("th", "", ...richText(msg.afterReconcile)),
-  );
+  // Narrow cells only have room for a symbol, so the row's heading carries their text.
+  const note = element("span", "narrow", msg.colon, msg.sameAsNoRestore);
+  const heading = element("th", "", ...richText(msg.afterReconcile), note);
+  const reconciledRow = element("tr", "reconciled", heading);
   for (const { name } of restoreColumns) {
     const label = element("span", "wide", msg.sameAsNoRestore);
-    const button = element("button", "cell", label, createIcon("✓", "narrow"));
+    const button = element("button", "cell", label, createIcon("=", "narrow"));
     const goal = reconcileGoal(cells[name]);
     button.type = "button";
     button.addEventListener("click", () => playDemo(`${name}_reconciled`, goal));

@@ -131,6 +131,12 @@ class LayoutTest(BrowserTestCase):
                 width,
             )
 
+    def test_reconcile_row_does_not_claim_that_everything_holds_on_a_phone(self) -> None:
+        for language, expected in (("en", "same as with no restore"), ("zh", "和没恢复时一样")):
+            page = self.open(viewport=PHONE, locale=language)
+            self.assertNotIn("✓", text(page, ".reconciled"))
+            self.assertIn(expected, text(page, ".reconciled th"))
+
     def test_strategy_buttons_show_names_on_narrow_screens(self) -> None:
         for width in (820, 600, 360):
             page = self.open(viewport={"width": width, "height": 800})

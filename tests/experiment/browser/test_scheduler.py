@@ -19,6 +19,7 @@ from tests.experiment.browser.base import (
 )
 from tests.experiment.browser.walks import Walk, find_mismatch
 
+DEMO_DURATION_MS = 20_000  # enough for the longest demo
 WALK_COUNT = 1000
 WALK_SCRIPT = Path(__file__).with_name("walk.js").read_text(encoding="utf-8").rstrip(";\n")
 # Return the labels of the enabled move buttons that are clipped or covered.
@@ -317,6 +318,26 @@ class ControlsTest(BrowserTestCase):
                 play(page, "t")
                 self.assertEqual(fragment_param(page, "looks"), "on")
 
+    def test_demo_keeps_its_timeline_and_explanation_on_screen(self) -> None:
+        for size in (PHONE, {"width": 1280, "height": 720}):
+            for motion in ("reduce", "no-preference"):
+                page = self.open(viewport=size, reduced_motion=motion)
+                page.clock.install()
+                for cell in ("#guarantees .window .cell", "#restores .stuck .cell"):
+                    page.locator(cell).first.click()
+                    page.clock.run_for(DEMO_DURATION_MS)
+                    self.assertIn("The guarantee is violated", text(page, "#status"))
+                    visible = ["#play-timeline .new", "#status"]
+                    self.assertTrue(all_in_viewport(page, visible), (size, motion, cell))
+
+    def test_demo_does_not_scroll_back_to_a_reader_who_left(self) -> None:
+        page = self.open(viewport=PHONE, reduced_motion="no-preference")
+        page.clock.install()
+        page.locator("#guarantees .window .cell").first.click()
+        page.evaluate("window.scrollTo(0, 0)")
+        page.clock.run_for(DEMO_DURATION_MS)
+        self.assertEqual(page.evaluate("window.scrollY"), 0)
+
     def test_strategies_and_current_time_scroll_into_view_on_a_phone(self) -> None:
         page = self.open(viewport=PHONE)
         play(page, "AttBA")
@@ -335,6 +356,10 @@ class LinkTest(BrowserTestCase):
             size = {"width": width, "height": height}
             page = self.open("#way=fenced&moves=AttBA", viewport=size)
             self.assertTrue(all_in_viewport(page, ["#play-name", "#strategies"]), size)
+
+    def test_link_warning_is_on_screen_on_a_phone(self) -> None:
+        page = self.open("#way=fenced&moves=AttBA&seen=other", viewport=PHONE)
+        self.assertTrue(all_in_viewport(page, ["#status"]))
 
     def test_url_keeps_both_sections_and_opens_at_the_one_used_last(self) -> None:
         page = self.open("#way=fenced&moves=AttBA")
@@ -364,7 +389,7 @@ class LinkTest(BrowserTestCase):
         page.locator("#guarantees .window button").first.click()
         page.evaluate("location.hash = 'way=sealed&moves=A'")
         page.get_by_text("It must seal").wait_for()
-        page.clock.run_for(5000)
+        page.clock.run_for(DEMO_DURATION_MS)
         self.assertEqual(page.evaluate("location.hash"), "#way=sealed&moves=A")
 
     def test_existing_links_open_without_a_warning(self) -> None:
