@@ -63,10 +63,24 @@ export function statusText(game) {
   if (isRejectedWrite(last)) {
     return joinSentences(explainRejection(last), staleComparison(last) ? impossibleText(game) : "");
   }
+  return explainEarlyWrite(last) || describeProgress(game);
+}
+
+/**
+ * Describe a state whose last call needs no explanation. This always applies.
+ *
+ * @param {Game} game
+ */
+function describeProgress(game) {
   if (isDeadEnd(game)) {
-    return explainEarlyWrite(last) || suggestRejectedWrite(game) || deadEndText(game);
+    return suggestRejectedWrite(game) || deadEndText(game);
   }
-  return explainEarlyWrite(last) || describeHolder(game);
+  const msg = messages();
+  const [row] = game.model.values[game.state.leases];
+  if (row?.result) {
+    return format(msg.jobDone, { who: `{${row.owner}}` });
+  }
+  return row?.deadline ? describeHolder(game) : msg.leaseFree;
 }
 
 /**
@@ -165,7 +179,7 @@ function impossibleText(game) {
 }
 
 /**
- * Describe which worker holds the lease, or wrongly assumes that it does. This always applies.
+ * Describe which worker holds the lease, or wrongly assumes that it does.
  *
  * @param {Game} game
  */
@@ -174,12 +188,6 @@ function describeHolder({ model, state }) {
   const [row] = model.values[state.leases];
   const nodes = state.workers.map((id) => model.nodes[id]);
   const beliefs = nodes.map((node) => model.values[node.belief]);
-  if (row?.result) {
-    return format(msg.jobDone, { who: `{${row.owner}}` });
-  }
-  if (!row?.deadline) {
-    return msg.leaseFree;
-  }
   const values = { who: `{${row.owner}}`, time: formatTime(row.deadline) };
   const isExpired = state.tick >= row.deadline;
   const holder = "AB".indexOf(row.owner);
