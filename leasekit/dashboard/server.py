@@ -1,4 +1,4 @@
-"""Serve the dashboard on the loopback interface, to whoever has the address with its token."""
+"""Serve the dashboard on the loopback interface, to a browser that has presented its token."""
 
 import hmac
 import os

@@ -18,7 +18,7 @@ queue's health, its jobs, and each takeover and rejected write, and it can
 retry, cancel, wake and resolve jobs.
 
 The server listens only on 127.0.0.1. The address has a random token, and
-whoever knows that can use the dashboard until the command ends."""
+anyone who knows it can use the dashboard until the command ends."""
 EPILOG: Final = """\
 exit status:
     2  invalid arguments
