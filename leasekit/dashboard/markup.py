@@ -12,6 +12,8 @@ from leasekit.records.jobs.values import REPR_SEPARATOR
 from leasekit.util.text import escape_unprintable, storable_text
 
 MAX_NAME_LENGTH: Final = 200  # characters in a link
+# It can have several lines. A traceback continues after the remedy of EffectResultUnavailable.
+QUOTED_RESULT: Final = re.compile(rf"(?s){REPR_SEPARATOR}.*?(?=; supply one with `leases |\Z)")
 
 # Templates are markup. Everything else is text, and None is nothing.
 type Content = Template | str | float | Iterable[Content] | None
@@ -28,8 +30,9 @@ def render(content: Content) -> str:
                 for part in content
             )
         case str() | int() | float():
-            # A control character could hide text, or reverse it.
-            return html.escape("\n".join(map(escape_unprintable, str(content).split("\n"))))
+            # Another control character could hide text, or reverse it.
+            text = re.sub(r"[^\n\t]+", lambda part: escape_unprintable(part[0]), str(content))
+            return html.escape(text)
         case _:
             return "".join(map(render, content))
 
@@ -87,9 +90,10 @@ def cut(text: str, length: int) -> str:
     return text if len(text) <= length else f"{text[:length]}..."
 
 
-def error_text(error: str) -> str:
-    """Return an error without a result that it quotes, because results appear only on request."""
-    return storable_text(re.sub(f"{REPR_SEPARATOR}.*", "", error, flags=re.DOTALL))
+def error_text(error: str, *, has_values: bool = False) -> str:
+    """Return an error. It can quote a result, which appears only on request."""
+    hidden = f"{REPR_SEPARATOR}[shown with the results]"
+    return storable_text(error if has_values else QUOTED_RESULT.sub(hidden, error))
 
 
 def value_text(value: object) -> str:

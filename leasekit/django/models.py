@@ -3,13 +3,13 @@
 from django.db import models
 
 
-class _NoRows(models.Manager["Dashboard"]):
-    def get_queryset(self) -> models.QuerySet[Dashboard]:
+class _NoRows(models.Manager["LeasesDashboard"]):
+    def get_queryset(self) -> models.QuerySet[LeasesDashboard]:
         return super().get_queryset().none()  # for `dumpdata`, which reads every model
 
 
-class Dashboard(models.Model):
-    """Stands for the dashboard in the admin site."""
+class LeasesDashboard(models.Model):
+    """Stands for the dashboard in the admin site. In `shell`, a shorter name could hide another."""
 
     id = models.IntegerField(primary_key=True)
     objects = _NoRows()
@@ -19,7 +19,7 @@ class Dashboard(models.Model):
 
         managed = False
         base_manager_name = "objects"
-        verbose_name_plural = "dashboard"
+        verbose_name = verbose_name_plural = "dashboard"
         default_permissions = ()
         permissions = (
             ("view_dashboard", "Can view the dashboard, with the arguments and results of jobs"),

@@ -3,7 +3,7 @@
 import os
 from unittest import mock
 
-from leasekit import add, hold, status
+from leasekit import EffectResultUnavailable, add, hold, status
 from leasekit.dashboard import create_app
 from tests.dashboard.support import Client, DashboardTestCase
 
@@ -140,9 +140,21 @@ class ContentTest(DashboardTestCase):
         self.assertLess(len(shown.source), 20_000)
 
     def test_result_that_an_error_quotes_appears_only_on_request(self):
-        value = {"of-" + "step"}  # a traceback has its source lines
-        add("a")
-        self.work(lambda held: held.effect("step", lambda key: value), attempts=1)
-        for page in map(self.client.get, PATHS):
+        class Table:
+            def __repr__(self):
+                return "heading\nof-step"
+
+        def handler(held):
+            try:
+                held.effect("step", lambda key: Table())
+            except EffectResultUnavailable as error:
+                if held.name == "b":
+                    raise KeyError("later") from error
+                raise
+
+        add("a", "b")
+        self.work(handler, attempts=1)
+        self.assertRegex(self.client.job("b").text, r"shown with the results.*KeyError: 'later'")
+        for page in *map(self.client.get, PATHS), self.client.job("b"):
             self.assertNotIn("of-step", page.source)
         self.assertIn("of-step", self.client.job("a", values="show").text)

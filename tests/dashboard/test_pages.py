@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from unittest import mock
 
-from leasekit import LeaseLost, add, forget, hold, retry
+from leasekit import LeaseLost, add, forget, history, hold, retry
 from leasekit.dashboard import summary
 from tests.dashboard.support import DashboardTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
@@ -164,6 +164,11 @@ class TimelineTest(DashboardTestCase):
             r"\(epoch 1\) ended, and its outcome was rejected"
         )
         self.assertRegex(self.client.job("a").text, story)
+
+    def test_earlier_page_does_not_call_a_worker_dead_that_has_ended_later(self):
+        take_over(self, "a")
+        text = self.client.job("a", before=history("a")[-1].number).text
+        self.assertRegex(text, r"took over from \S+ \(epoch 1\)\. At")
 
     def test_late_result_of_a_stale_worker_is_told(self):
         def stall(key):

@@ -12,7 +12,7 @@ from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.job_status import Job
 
 EFFECTS_OF_BUTTONS: Final = {
-    "retry": "Requeues the job with all its attempts. Recorded steps are not called again.",
+    "retry": "Requeues the job with all its attempts. It reuses the results of its steps.",
     "wake": "Ends the delay, so that a worker can take the job now.",
     "cancel": "Fences off any worker. The job does not run again until you retry it.",
 }

@@ -31,7 +31,6 @@ from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.job_status import Job
 from leasekit.queue.status import status
 from leasekit.queue.versions import read_versions
-from leasekit.util.text import storable_text
 from leases import check_name
 
 MAX_SETTLED_STEPS: Final = 100
@@ -56,19 +55,19 @@ def show_job(visit: Visit) -> Page:
     details = job.details or Details()
     content = [
         t'<p class="state">{show_state(job)} {show_progress(job)}</p>',
-        _show_reason(job),
+        _show_reason(job, has_values=has_values),
         list(show_controls(request, job, details, versions)),
         section("Timeline", _show_timeline(backend, job, details, request.number("before"))),
         _show_values(job, details, is_requested=has_values),
         _show_steps(details, has_values=has_values),
-        list(_show_errors(details)),
+        list(_show_errors(details, has_values=has_values)),
         _show_facts(job, details),
     ]
     return Page(title, content)
 
 
-def _show_reason(job: Job) -> Content:
-    return t'<p class="error">{error_text(job.reason)}</p>' if job.reason else None
+def _show_reason(job: Job, *, has_values: bool) -> Content:
+    return job.reason and t'<p class="error">{error_text(job.reason, has_values=has_values)}</p>'
 
 
 def _show_timeline(backend: Backend, job: Job, details: Details, before: int | None) -> Content:
@@ -84,7 +83,7 @@ def _show_timeline(backend: Backend, job: Job, details: Details, before: int | N
     if before:
         links.append(t'<a href="{address("job", name=job.name)}">Latest events</a>')
     pages = t'<nav class="tabs" aria-label="Pages">{links}</nav>' if links else None
-    return [pages, draw_timeline(events)]
+    return [pages, draw_timeline(events, has_later=bool(before))]
 
 
 def _show_values(job: Job, details: Details, *, is_requested: bool) -> Content:
@@ -102,7 +101,7 @@ They can contain secrets that the redaction misses.</p>""",
     if job.queue is not None:
         texts["Arguments" if job.task else "Payload"] = value_text(job.arguments)
         if details.result_error is not None:
-            texts["No result"] = storable_text(details.result_error)
+            texts["No result"] = error_text(details.result_error, has_values=True)
         elif job.state == "done":
             texts["Result"] = value_text(details.result)
     values = [t"<h3>{label}</h3><pre>{text}</pre>" for label, text in texts.items()]
@@ -133,7 +132,7 @@ def _show_steps(details: Details, *, has_values: bool) -> Content:
 
 def _show_outcome(step: StepStatus, *, has_values: bool) -> Content:
     if step.error is not None:
-        return storable_text(step.error) if has_values else error_text(step.error)
+        return error_text(step.error, has_values=has_values)
     if step.reply:
         return "a model's reply"
     if step.state != "done":
@@ -142,11 +141,11 @@ def _show_outcome(step: StepStatus, *, has_values: bool) -> Content:
     return t"{origin}<pre>{value_text(step.result)}</pre>" if has_values else origin
 
 
-def _show_errors(details: Details) -> Iterator[Template]:
+def _show_errors(details: Details, *, has_values: bool) -> Iterator[Template]:
     for label, event, traceback in job_details.list_errors(details):
         if event.event != "taken_over":  # which the timeline explains
             origin = f"{name_event(event)} at {format_time(event.time)} in epoch {event.epoch}"
-            text = error_text(traceback or event.detail)
+            text = error_text(traceback or event.detail, has_values=has_values)
             yield section(label.capitalize(), t"<p>{origin}</p><pre>{text}</pre>")
 
 

@@ -37,6 +37,7 @@ ACCOUNTS: Final = {
     "effect_rejected": "tried to start a step, which was rejected and not called.",
     "rejected": "ended, and its outcome was rejected.",
 }
+SILENCE: Final = "That worker has recorded no end, so it is dead, or still paused or cut off."
 LEGEND: Final = (
     "Each worker that gets the lease has a higher epoch. If one stops renewing its lease, as when "
     "it is paused or killed, another takes over, and the library rejects what the earlier one "
@@ -83,7 +84,7 @@ def name_event(event: Event) -> str:
     return event.event.replace("_", " ")
 
 
-def draw_timeline(events: Sequence[Event]) -> Template:
+def draw_timeline(events: Sequence[Event], *, has_later: bool) -> Template:
     """Return the account of each takeover and rejection, and then the lanes."""
     lanes = _find_lanes(events)
     head = [
@@ -104,7 +105,7 @@ def draw_timeline(events: Sequence[Event]) -> Template:
 <thead><tr><th scope="col">Time</th>{head}</tr></thead><tbody>{rows}</tbody></table></div>"""
     if not any(each.event in ("taken_over", *REJECTION_KINDS) for each in events):
         return drawing
-    story = [t"<li>{line}</li>" for line in _tell(lanes, events)]
+    story = [t"<li>{line}</li>" for line in _tell(lanes, events, has_later=has_later)]
     return t'<ul class="story">{story}</ul>{drawing}<p class="muted">{LEGEND}</p>'
 
 
@@ -147,7 +148,7 @@ def _choose_tone(event: Event) -> str:
     return "problem" if is_problem(event.event, event.detail) else "plain"
 
 
-def _tell(lanes: Sequence[Lane], events: Sequence[Event]) -> Iterator[Content]:
+def _tell(lanes: Sequence[Lane], events: Sequence[Event], *, has_later: bool) -> Iterator[Content]:
     """Say in order who has lost a lease, what was rejected, and who has succeeded."""
     by_epoch = {lane.epoch: lane for lane in lanes}
     told = set[tuple[int, str]]()  # a stale worker can be rejected many times
@@ -156,8 +157,10 @@ def _tell(lanes: Sequence[Lane], events: Sequence[Event]) -> Iterator[Content]:
         if (event.epoch, event.event) in told:
             continue
         if event.event == "taken_over":
-            loser = next((each for each in lanes if each.takeover is event), None)
-            words: Content = ["took over from ", _name_loser(loser)] if loser else "took over."
+            words: Content = "took over."
+            if loser := next((each for each in lanes if each.takeover is event), None):
+                silence = None if has_later or loser.ending() else SILENCE
+                words = t"took over from {_name_holder(loser.worker(), loser.epoch)}. {silence}"
         elif event.event == "effect_done" and lane.has_lost_before(event):
             words = "returned from a call that it had started earlier. That result was recorded."
         elif event.event in ACCOUNTS:
@@ -170,8 +173,3 @@ def _tell(lanes: Sequence[Lane], events: Sequence[Event]) -> Iterator[Content]:
 
 def _name_holder(worker: str, epoch: int) -> Template:
     return t"<strong>{worker}</strong> (epoch {epoch})"
-
-
-def _name_loser(lane: Lane) -> Template:
-    silence = " That worker has recorded no end, so it is dead, or still paused or cut off."
-    return t"{_name_holder(lane.worker(), lane.epoch)}.{None if lane.ending() else silence}"

@@ -31,7 +31,7 @@ class SQLiteTest(RunnerTestCase):
 
     def test_admin_site(self):
         self.add_settings(WITH_ADMIN)
-        self.assertIn("Ran 4 tests", self.manage("test", f"{SITE}.cases_of_admin"))
+        self.assertIn("Ran 5 tests", self.manage("test", f"{SITE}.cases_of_admin"))
 
 
 class PostgresTest(NewDatabaseMixin, SQLiteTest):

@@ -6,7 +6,7 @@ from urllib.parse import urlencode, urljoin
 from django.contrib import admin
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
-from django.test import Client, TransactionTestCase, override_settings
+from django.test import Client, TestCase, TransactionTestCase, override_settings
 from django.urls import path
 
 from leasekit import status
@@ -15,9 +15,16 @@ from tests.dashboard.support import Document
 
 from .tasks import note
 
-ROOT = "/admin/leasekit/dashboard/"
+ROOT = "/admin/leasekit/leasesdashboard/"
 JOB = f"{ROOT}job?name=a"
 urlpatterns = [path("admin/", admin.site.urls)]
+
+
+@override_settings(ROOT_URLCONF=__name__)
+class SmokeTest(TestCase):
+    def test_page_opens_although_it_cannot_see_the_tests_jobs(self):
+        self.client.force_login(User.objects.create(is_staff=True, is_superuser=True))
+        self.assertContains(self.client.get(ROOT), "TransactionTestCase")
 
 
 @override_settings(ROOT_URLCONF=__name__)
