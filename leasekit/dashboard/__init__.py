@@ -14,7 +14,7 @@ from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.pool import connect
 from leasekit.backends.urls import locate
 from leasekit.dashboard.routes import Dashboard
-from leasekit.dashboard.web import Refusal, Request, Response
+from leasekit.dashboard.web import Request, RequestError, Response
 
 __all__ = ["create_app"]
 
@@ -49,7 +49,7 @@ def create_app(
         if is_authorized is True:
             return dashboard.respond(Request(environ, may_act=not read_only))
         if is_authorized is False or is_authorized is None:
-            return Refusal(403, "You may not use this dashboard.").to_response()
+            return RequestError(403, "You may not use this dashboard.").to_response()
         # A coroutine or a framework's redirect to its login page is true, but grants nothing.
         raise TypeError(f"authorize must return a bool, not {type(is_authorized).__name__}")
 

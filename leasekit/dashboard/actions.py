@@ -2,13 +2,13 @@
 
 import hmac
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from string.templatelib import Template
 from typing import NamedTuple
 
 from leasekit.backends.handle import Database
 from leasekit.dashboard.markup import Content
-from leasekit.dashboard.web import Refusal, Request
+from leasekit.dashboard.web import Request, RequestError
 from leasekit.queue import api
 from leasekit.queue.versions import require_version
 from leasekit.records.jobs import values
@@ -34,10 +34,10 @@ def form(request: Request, actions: Sequence[Action], content: Content) -> Templ
 <input type="hidden" name="token" value="{_sign(request, text)}">{content}</form>"""
 
 
-def find_entered_result(request: Request, action: Action) -> str:
-    """Return what the user has typed, if the request has posted the form of this action."""
+def find_entries(request: Request, action: Action) -> Mapping[str, str]:
+    """Return the fields, if the request has posted the form of this action."""
     is_posted = request.method == "POST" and request.form.get("actions") == json.dumps([action])
-    return request.form.get("result", "").replace("\r\n", "\n") if is_posted else ""
+    return request.form if is_posted else {}
 
 
 def _sign(request: Request, text: str) -> str:
@@ -47,15 +47,20 @@ def _sign(request: Request, text: str) -> str:
 def read_actions(request: Request) -> list[Action]:
     """Return the actions of a POST, if one of the dashboard's forms has sent it."""
     if not request.may_act:
-        raise Refusal(403, "This dashboard is read-only for you, so nothing was changed.")
+        raise RequestError(403, "This dashboard is read-only for you, so nothing was changed.")
     if not request.is_same_origin():
-        raise Refusal(403, "The request has not come from this dashboard, so nothing was changed.")
+        raise RequestError(
+            403,
+            "The request has not come from this dashboard, so nothing was changed. Its origin is "
+            f"{request.header('origin')!r}, and its Host header is {request.header('host')!r}. A "
+            "proxy must pass that header on with its port, unless you use HTTPS.",
+        )
     text, token = request.form.get("actions", ""), request.form.get("token", "")
     if not hmac.compare_digest(token.encode(), _sign(request, text).encode()):
         message = (
             "The form has expired, so nothing was changed. Allow cookies, and reload the page."
         )
-        raise Refusal(403, message)
+        raise RequestError(403, message)
     return [Action(*fields) for fields in json.loads(text)]
 
 
@@ -84,4 +89,7 @@ def _read_answer(action: Action, request: Request) -> tuple[str, object]:
         raise ValueError("choose one of the answers")
     if text and answer != "done":
         raise ValueError("you have entered a result, but have chosen an answer that records none")
-    return answer, values.parse("the result", text) if text else None
+    try:
+        return answer, values.parse("the result", text) if text else None
+    except ValueError as error:
+        raise ValueError(f"{error}; in JSON, text and keys need double quotes") from None

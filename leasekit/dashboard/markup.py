@@ -9,6 +9,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from leasekit.records.jobs.values import REPR_SEPARATOR
+from leasekit.util.redaction import SECRET_VARIABLES
 from leasekit.util.text import escape_unprintable, storable_text
 
 MAX_NAME_LENGTH: Final = 200  # characters in a link
@@ -98,4 +99,18 @@ def error_text(error: str, *, has_values: bool = False) -> str:
 
 def value_text(value: object) -> str:
     """Return the start of a payload or a result as JSON, redacted as the history is."""
-    return storable_text(json.dumps(value, ensure_ascii=False, indent=2))
+    return storable_text(json.dumps(_hide_secrets(value), ensure_ascii=False, indent=2))
+
+
+def _hide_secrets(value: object) -> object:
+    """Replace what has the name of a secret. The patterns for text would find only a string."""
+    if isinstance(value, list):
+        return list(map(_hide_secrets, value))
+    if not isinstance(value, dict):
+        return value
+    return {
+        key: "***"
+        if key.lower().replace("-", "_").endswith(SECRET_VARIABLES)
+        else _hide_secrets(item)
+        for key, item in value.items()
+    }

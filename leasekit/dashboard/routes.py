@@ -6,6 +6,7 @@ from importlib.resources import files
 from typing import Final
 from urllib.parse import quote
 
+from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.cli.display.messages import describe_error
 from leasekit.dashboard import actions
@@ -16,7 +17,7 @@ from leasekit.dashboard.pages.job_list import show_jobs
 from leasekit.dashboard.pages.layout import Page, Visit, lay_out
 from leasekit.dashboard.pages.overview import show_overview
 from leasekit.dashboard.summary import SummaryCache
-from leasekit.dashboard.web import Refusal, Request, Response, redirect
+from leasekit.dashboard.web import Request, RequestError, Response, redirect
 from leasekit.queue.tasks.database import CurrentDatabase, DatabaseSource
 from leasekit.queue.versions import Outdated
 
@@ -68,14 +69,14 @@ class Dashboard:
             file = files(__package__).joinpath("static", request.path.removeprefix("/"))
             return Response(200, file.read_text("utf-8"), FILES[request.path])
         if request.path not in PAGES:
-            return Refusal(404, "The dashboard has no such page.").to_response()
+            return RequestError(404, "The dashboard has no such page.").to_response()
         visit = Visit(request, self._database.find(), self._summaries, self._command_db, parent)
         try:
             response = self._act(visit) if request.method == "POST" else _show(visit)
-        except Refusal as refusal:
+        except RequestError as refusal:
             page = Page("The request was refused", t"<p>{refusal.message}</p>", refreshes=False)
             response = _to_response(refusal.status, visit, page)
-        request.keep_form_key(response)
+        request.set_cookie(response)
         return response
 
     def _act(self, visit: Visit) -> Response:
@@ -92,7 +93,7 @@ class Dashboard:
             warning = "The action has ended with an error, and is safe to repeat: "
             return _show(visit, 503, [warning, error_text(describe_error(error))])
         finally:
-            self._summaries.discard()
+            request.acted_at_ms = clock()
         if not count:
             return _show(visit, 409, OUTDATED)
         page, name, verb = request.path[1:], request.query.get("name"), requested[0].verb

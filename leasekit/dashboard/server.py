@@ -11,7 +11,7 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 from leasekit.dashboard.routes import Dashboard
-from leasekit.dashboard.web import Refusal, Request, Response, redirect
+from leasekit.dashboard.web import Request, RequestError, Response, redirect
 from leasekit.util.shell import program
 from leasekit.util.suspension import allow_suspension
 
@@ -66,7 +66,7 @@ class DashboardServer(ThreadingMixIn, WSGIServer):
     def _respond(self, request: Request) -> Response:
         host = re.fullmatch(OWN_HOST, request.header("host"), re.IGNORECASE)
         if not host:
-            return Refusal(
+            return RequestError(
                 403, f"The dashboard answers only at {LOOPBACK} and localhost."
             ).to_response()
         cookie = f"leases_{host[1] or 80}"  # a browser sends a host's cookies to all of its ports
@@ -75,7 +75,7 @@ class DashboardServer(ThreadingMixIn, WSGIServer):
         if _is_equal(request.cookie(cookie), self._session):
             return self._dashboard.respond(request)
         message = "Open the whole address that `leases dashboard` has printed, with its token."
-        return Refusal(403, message).to_response()
+        return RequestError(403, message).to_response()
 
     def _log_in(self, request: Request, cookie: str) -> Response:
         response = redirect("/")

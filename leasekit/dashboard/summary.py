@@ -10,7 +10,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import Backend
+from leasekit.backends.base import Backend, clock
 from leasekit.backends.handle import Database
 from leasekit.backends.retry import retry_briefly, suppress_refusal
 from leasekit.cli.display.causes import Cause, find_causes
@@ -40,7 +40,7 @@ class RecentHistory(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Summary:
+class QueueSummary:
     """The facts of `leases status`. A field is None if this role may not read its table."""
 
     now: datetime
@@ -57,43 +57,51 @@ class Summary:
     history: RecentHistory | None
 
 
+class _Reading(NamedTuple):
+    db: Database
+    outcome: QueueSummary | Exception
+    started_ms: int  # Unix time
+    expires_at: float  # monotonic time
+
+    def is_recent(self, asked_at: float, since_ms: int) -> bool:
+        return asked_at < self.expires_at and since_ms < self.started_ms
+
+
 class SummaryCache:
     """Shares one summary, or one failure to read it, among concurrent requests."""
 
     def __init__(self, command_db: str | None) -> None:
         self._command_db = command_db
         self._lock = threading.Lock()
-        self._latest: tuple[Database, Summary | Exception] | None = None
-        self._expires_at = 0.0
+        self._latest: _Reading | None = None
 
-    def get(self, db: Database) -> Summary:
-        """Return the latest summary, after reading another if that is too old."""
+    def get(self, db: Database, since_ms: int) -> QueueSummary:
+        """Return the latest summary, or read another if that is too old or precedes `since_ms`."""
         asked_at = time.monotonic()
         with self._lock:
-            if self._latest is None or self._latest[0] is not db or self._expires_at <= asked_at:
-                try:
-                    self._latest = db, read_summary(db, self._command_db)
-                    self._expires_at = time.monotonic() + MAX_AGE_SECONDS
-                except Exception as error:  # it answers only the requests that are waiting
-                    self._latest, self._expires_at = (db, error), time.monotonic()
-            outcome = self._latest[1]
-        if isinstance(outcome, Exception):
-            raise outcome
-        return outcome
+            latest = self._latest
+            if not (latest and latest.db is db and latest.is_recent(asked_at, since_ms)):
+                latest = self._latest = self._read(db)
+        if isinstance(latest.outcome, Exception):
+            raise latest.outcome
+        return latest.outcome
 
-    def discard(self) -> None:
-        """Keep the next page from showing a job as it was before an action."""
-        with self._lock:
-            self._latest = None
+    def _read(self, db: Database) -> _Reading:
+        started_ms = clock()
+        try:
+            summary = read_summary(db, self._command_db)
+        except Exception as error:  # it answers only the requests that are already waiting
+            return _Reading(db, error, started_ms, time.monotonic())
+        return _Reading(db, summary, started_ms, time.monotonic() + MAX_AGE_SECONDS)
 
 
-def read_summary(db: Database, command_db: str | None) -> Summary:
+def read_summary(db: Database, command_db: str | None) -> QueueSummary:
     """Read the jobs, and then the workers, the schedules and the history."""
     read_at, warnings = time.monotonic(), list[str]()
     report = read_report(Filters(min_waiting=0), db)
     health = HealthCheck(report, warnings.append, command_db)
     causes, other_failures = find_causes(report)
-    return Summary(
+    return QueueSummary(
         now=from_unix_ms(report.now),
         read_at=read_at,
         groups=report.groups(),

@@ -12,6 +12,8 @@ from leasekit.records.jobs.values import MAX_SOURCE_BYTES
 from leases import LARGEST
 
 FORM_COOKIE: Final = "leases_form"
+ACTION_COOKIE: Final = "leases_acted_at"
+ACTION_COOKIE_SECONDS: Final = 60  # after which no process has an earlier summary
 SCHEMES: Final = "http", "https"  # behind a proxy, the application can see the wrong one
 POLICY: Final = (
     "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; "
@@ -57,7 +59,7 @@ def redirect(address: str) -> Response:
     return Response(303, headers={"Location": address})
 
 
-class Refusal(Exception):
+class RequestError(Exception):
     """Ends a request with an error, for which `message` gives the cause and the remedy."""
 
     def __init__(self, status: int, message: str) -> None:
@@ -81,6 +83,9 @@ class Request:
         self.query = dict(parse_qsl(environ.get("QUERY_STRING", "")))
         # Each browser has its own key for the tokens of forms, so no process needs a secret.
         self.form_key = self.cookie(FORM_COOKIE) or secrets.token_urlsafe()
+        # No process may show this browser a job as it was before its action.
+        acted_at = self.cookie(ACTION_COOKIE)
+        self.acted_at_ms = int(acted_at) if _is_number(acted_at) else 0
 
     def cookie(self, name: str) -> str:
         """Return a cookie's value, or the empty string."""
@@ -95,8 +100,8 @@ class Request:
     def number(self, parameter: str) -> int | None:
         """Return a parameter of the query that is a count or a position, if it is present."""
         text = self.query.get(parameter)
-        if text is not None and not (text.isdecimal() and len(text) < len(str(LARGEST))):
-            raise Refusal(400, f"The address is invalid: {parameter} must be a number.")
+        if text is not None and not _is_number(text):
+            raise RequestError(400, f"The address is invalid: {parameter} must be a number.")
         return None if text is None else int(text)
 
     def is_same_origin(self) -> bool:
@@ -109,14 +114,22 @@ class Request:
     def form(self) -> dict[str, str]:
         """The fields of a POST."""
         length = str(self.environ.get("CONTENT_LENGTH") or 0)
-        if not length.isdecimal() or int(length) > MAX_SOURCE_BYTES:
-            raise Refusal(413, "The form is too large, so nothing was changed.")
+        if not _is_number(length) or int(length) > MAX_SOURCE_BYTES:
+            raise RequestError(413, "The form is too large, so nothing was changed.")
         return dict(parse_qsl(self.environ["wsgi.input"].read(int(length)).decode("latin-1")))
 
-    def keep_form_key(self, response: Response) -> None:
-        """Store a new key in the browser."""
+    def set_cookie(self, response: Response) -> None:
+        """Store a new key in the browser, or else the time of this request's action."""
         if not self.cookie(FORM_COOKIE):
-            secure = "; Secure" if self.environ["wsgi.url_scheme"] == "https" else ""
-            # With Strict, following a link from another site would void the forms of open tabs.
-            cookie = f"{FORM_COOKIE}={self.form_key}; HttpOnly; SameSite=Lax{secure}"
-            response.headers["Set-Cookie"] = cookie
+            cookie = f"{FORM_COOKIE}={self.form_key}"
+        elif self.method == "POST" and self.acted_at_ms:
+            cookie = f"{ACTION_COOKIE}={self.acted_at_ms}; Max-Age={ACTION_COOKIE_SECONDS}"
+        else:
+            return
+        secure = "; Secure" if self.environ["wsgi.url_scheme"] == "https" else ""
+        # With Strict, following a link from another site would void the forms of open tabs.
+        response.headers["Set-Cookie"] = f"{cookie}; HttpOnly; SameSite=Lax{secure}"
+
+
+def _is_number(text: str) -> bool:
+    return text.isdecimal() and len(text) < len(str(LARGEST))

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import cached_property
 from io import BytesIO
+from typing import Any
 
 from django.contrib import admin
 from django.core.exceptions import PermissionDenied
@@ -28,12 +29,11 @@ class DashboardAdmin(admin.ModelAdmin):  # type: ignore[type-arg]  # only its st
 
     def has_view_permission(self, request: HttpRequest, obj: object = None) -> bool:
         """Return whether the user may read."""
-        may_read = request.user.has_perm("leasekit.view_dashboard")
-        return may_read or self.has_change_permission(request)
+        return _has_permission(request, "view") or self.has_change_permission(request)
 
     def has_change_permission(self, request: HttpRequest, obj: object = None) -> bool:
         """Return whether the user may also act."""
-        return request.user.has_perm("leasekit.change_dashboard")
+        return _has_permission(request, "change")
 
     def get_urls(self) -> list[URLPattern]:
         """Return the overview as the model's list, and the other pages beside it."""
@@ -70,3 +70,8 @@ class DashboardAdmin(admin.ModelAdmin):  # type: ignore[type-arg]  # only its st
         converted = HttpResponse(response.text, status=response.status, headers=headers)
         converted.cookies.load(cookie)
         return converted
+
+
+def _has_permission(request: HttpRequest, action: str) -> bool:
+    user: Any = request.user  # the stubs omit what the admin site requires of a user
+    return bool(user.has_perm(f"leasekit.{action}_dashboard"))

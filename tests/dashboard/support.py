@@ -47,11 +47,11 @@ class Document(HTMLParser):
 
 
 class Client:
-    """Keeps its cookie, and follows redirects."""
+    """Keeps its cookies, and follows redirects."""
 
     def __init__(self, app):
         self.app = validator(app)
-        self.cookie = ""
+        self.cookies = {}
 
     def get(self, url, **environ):
         return self.request("GET", url, b"", environ)
@@ -71,7 +71,7 @@ class Client:
             "PATH_INFO": parts.path,
             "QUERY_STRING": parts.query,
             "CONTENT_LENGTH": str(len(body)),
-            "HTTP_COOKIE": self.cookie,
+            "HTTP_COOKIE": "; ".join(map("=".join, self.cookies.items())),
             "wsgi.input": io.BytesIO(body),
         } | extra
         setup_testing_defaults(environ)
@@ -79,7 +79,8 @@ class Client:
         source = b"".join(chunks).decode()
         chunks.close()
         status, headers = int(started[0][:3]), dict(started[1])
-        self.cookie = headers.get("Set-Cookie", self.cookie).partition(";")[0]
+        if cookie := headers.get("Set-Cookie"):
+            self.cookies.update([cookie.partition(";")[0].split("=")])
         if status == 303 and method == "POST":
             return self.get(urljoin(url, headers["Location"]))
         return Document(url, status, headers, source)

@@ -192,6 +192,7 @@ class ActionTest(DashboardTestCase):
             self.assertEqual((response.status, self.jobs("state")), (400, [("unknown",)]))
             self.assertRegex(response.text, f"Nothing was changed: .*{message}")
             self.assertIn(f">{fields.get('result', '')}</textarea>", response.source)
+        self.assertIn('value="again" required checked', response.source)
 
     def test_group_retries_only_the_listed_jobs_that_are_unchanged(self):
         self.give_up("a", "b", "c")
@@ -203,6 +204,13 @@ class ActionTest(DashboardTestCase):
         self.assertEqual(list(response.forms), ["Retry this job"])  # not the cached summary
         states = ["open", "cancelled", "open", "given up"]
         self.assertEqual([state for (state,) in self.jobs("state")], states)
+
+    def test_another_process_shows_no_summary_from_before_the_action(self):
+        self.give_up("a")
+        other = self.open()
+        other.cookies = self.client.cookies
+        self.client.press(other.get("/attention"), "Retry this job")
+        self.assertIn("Nothing needs attention", other.get("/attention").text)
 
     def test_done_job_offers_nothing(self):
         add("a")

@@ -30,7 +30,7 @@ class AccessTest(DashboardTestCase):
 
     def test_each_request_is_authorized(self):
         client = self.open(authorize=lambda environ: environ.get("REMOTE_USER") and True)
-        client.cookie = self.client.cookie
+        client.cookies = self.client.cookies
         self.assertEqual(client.get("/", REMOTE_USER="ada").status, 200)
         for path in PATHS:
             self.assertEqual(client.get(path).status, 403)
@@ -43,7 +43,7 @@ class AccessTest(DashboardTestCase):
 
     def test_read_only_offers_no_action_and_refuses_the_form_of_another_dashboard(self):
         client = self.open(read_only=True)
-        client.cookie = self.client.cookie
+        client.cookies = self.client.cookies
         self.assert_refused(client.press(self.page, "Cancel job"))
         self.give_up("a")
         self.make_unknown("b")
@@ -76,7 +76,7 @@ class AccessTest(DashboardTestCase):
 
     def test_another_process_accepts_the_form(self):
         client = self.open()
-        client.cookie = f'odd={{"json": 1}}; {self.client.cookie}'
+        client.cookies = {"odd": '{"json": 1}', **self.client.cookies}
         self.assertEqual(client.press(self.page, "Cancel job").status, 200)
 
     def test_only_post_acts(self):
@@ -127,7 +127,7 @@ class ContentTest(DashboardTestCase):
 
     def test_values_appear_only_on_request_redacted_and_cut(self):
         def handler(held):
-            held.effect("step", lambda key: {"receipt": "of-step", "token": "hunter2"})
+            held.effect("step", lambda key: {"receipt": "of-step", "token": ["hunter2"]})
             return ["of-job", "postgresql://ada:hunter2@db/shop", "x" * 100_000]
 
         add("a", payload={"to": "of-payload", "password": "hunter2"})

@@ -8,6 +8,7 @@ from unittest import mock
 
 from leasekit import LeaseLost, add, forget, history, hold, retry
 from leasekit.dashboard import summary
+from leasekit.dashboard.pages import job
 from tests.dashboard.support import DashboardTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.queues import succeed
@@ -169,6 +170,18 @@ class TimelineTest(DashboardTestCase):
         take_over(self, "a")
         text = self.client.job("a", before=history("a")[-1].number).text
         self.assertRegex(text, r"took over from \S+ \(epoch 1\)\. At")
+
+    def test_state_agrees_with_the_timeline_of_a_job_that_ends_meanwhile(self):
+        self.give_up("a")
+        retry("a")
+        read_events = job.read_events
+
+        def finish_and_read(*arguments):
+            self.work(succeed)
+            return read_events(*arguments)
+
+        with mock.patch.object(job, "read_events", finish_and_read):
+            self.assertRegex(self.client.job("a").text, "done 1 attempt.*succeeded")
 
     def test_late_result_of_a_stale_worker_is_told(self):
         def stall(key):

@@ -95,7 +95,7 @@ def describe_state(job: Job) -> str:
 def describe_outcome(outcome: Event | None) -> str:
     """Return how the latest attempt of a hold has ended."""
     if outcome is None:
-        return "none was recorded; its worker may have died or been paused"
+        return "none was recorded; its worker may have died, been paused or lost its lease"
     return f"{outcome.event} at {format_time(outcome.time)}: {outcome.detail}"
 
 

@@ -16,12 +16,12 @@ from leasekit.dashboard.markup import (
 )
 from leasekit.dashboard.pages.layout import Page, Visit
 from leasekit.dashboard.pages.overview import show_problem
-from leasekit.dashboard.summary import Summary
+from leasekit.dashboard.summary import QueueSummary
 
 
 def show_attention(visit: Visit) -> Page:
     """Return the page."""
-    summary = visit.summaries.get(visit.db)
+    summary = visit.summaries.get(visit.db, visit.request.acted_at_ms)
     content: list[Content] = [_show_cause(visit, summary, cause) for cause in summary.causes]
     if summary.other_failures:
         more = f"and {summary.other_failures:,} with other reasons"
@@ -32,9 +32,9 @@ def show_attention(visit: Visit) -> Page:
     return Page("Needs attention", content or nothing, summary)
 
 
-def _show_cause(visit: Visit, summary: Summary, cause: Cause) -> Template:
+def _show_cause(visit: Visit, summary: QueueSummary, cause: Cause) -> Template:
     parts: list[Content] = []
-    if cause.key.step:
+    if all(job.name in cause.intents for job in cause.first_jobs):
         parts.append(_show_steps(visit, cause))
     else:
         parts.append(t"<ul>{[t'<li>{link_to(job.name)}</li>' for job in cause.first_jobs]}</ul>")
@@ -63,11 +63,11 @@ def _show_steps(visit: Visit, cause: Cause) -> Content:
     label = "Resolve" if visit.request.may_act else "Details"
     has_different_errors, rows = cause.has_different_errors(), []
     for job in cause.first_jobs:
-        intent = cause.intents.get(job.name)
-        key: list[Content] = [intent and t"<code>{intent.key}</code>"]
-        if intent and intent.error and has_different_errors:
+        intent = cause.intents[job.name]
+        key = [t"<code>{intent.key}</code>"]
+        if intent.error and has_different_errors:
             key.append(t"<br>{error_text(intent.error)}")
         link = t'<a class="button" href="{address("job", name=job.name)}">{label}</a>'
         rows.append((link_to(job.name), key, link))
     warning = t"<p>{sentence(DIFFERENT_ERRORS)}.</p>" if has_different_errors else None
-    return [warning, table(["name", "key to look for at the receiver", "repair"], rows)]
+    return [warning, table(["name", "key to look for at the called service", "repair"], rows)]

@@ -5,24 +5,24 @@ from string.templatelib import Template
 from typing import Final
 
 from leasekit.cli.display.repairs import Remedy, Repair, list_repairs
-from leasekit.dashboard.actions import Action, find_entered_result, form
-from leasekit.dashboard.markup import Content, error_text, sentence, with_code
+from leasekit.dashboard.actions import Action, find_entries, form
+from leasekit.dashboard.markup import Content, address, error_text, sentence, with_code
 from leasekit.dashboard.web import Request
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.job_status import Job
 
 EFFECTS_OF_BUTTONS: Final = {
-    "retry": "Requeues the job with all its attempts. It reuses the results of its steps.",
+    "retry": "Requeues the job, and resets its attempt count. It reuses the results of its steps.",
     "wake": "Ends the delay, so that a worker can take the job now.",
-    "cancel": "Fences off any worker. The job does not run again until you retry it.",
+    "cancel": "Takes the lease from any worker. The job does not run again until you retry it.",
 }
-CANCELLING_A_HOLD: Final = "Fences off the holder. Another worker can take the name at once."
+CANCELLING_A_HOLD: Final = "Takes the lease from its holder. Another worker can get it at once."
 RESULT_LABEL: Final = (
     'What the step would have returned, as JSON, such as `{"id": 17}` or `"text"`. Leave it empty '
-    "only if the work does not read it."
+    "only if the code does not read it."
 )
 EFFECTS_OF_ANSWERS: Final = {
-    "done": "The step is recorded as done, and is not called again. The work gets this result.",
+    "done": "The step is recorded as done, and is not called again. The code gets this result.",
     "again": "The next attempt makes the call again, with the same key. If the earlier call has "
     "taken effect after all, it can happen twice.",
     "accept": "The work continues without another call of this step.",
@@ -86,9 +86,9 @@ def _show_key(step: StepStatus) -> Template:
     if step.state != "open" or step.owed:
         return key
     ending = f"failed with {error_text(step.error)}" if step.error else "did not return"
-    return t"""<p>Call {step.attempt} of this step was started, and {ending}. Before you answer,
-ask the service that it calls whether it has taken effect. The step has received a key that it can
-have passed on to that service.</p>{key}"""
+    return t"""<p>Call {step.attempt} of this step was started, and {ending}. Only the
+service that it calls knows whether it has taken effect. If the step sends its key to that service,
+look for the key there.</p>{key}"""
 
 
 def _ask(
@@ -96,12 +96,16 @@ def _ask(
 ) -> Template:
     answers = [str(remedy.answer) for remedy in remedies]
     action = Action("resolve", job.name, version, step.step, step.attempt, answers)
-    entered, choices = find_entered_result(request, action), []
-    result = t"""<label class="result">{with_code(RESULT_LABEL)}
+    entries, choices = find_entries(request, action), []
+    entered = entries.get("result", "").replace("\r\n", "\n")
+    finished = address("jobs", task=job.task, queue=job.queue, state="done")
+    example = t' The steps of <a href="{finished}">finished jobs</a> show its form.'
+    result = t"""<label class="result">{with_code(RESULT_LABEL)}{example if job.queue else None}
 <textarea name="result" rows="2" spellcheck="false">{entered}</textarea></label>"""
     for remedy in remedies:
+        checked = t"checked" if remedy.answer == entries.get("answer") else None
         choices.append(t"""<div class="answer"><label>
-<input type="radio" name="answer" value="{remedy.answer}" required>
+<input type="radio" name="answer" value="{remedy.answer}" required {checked}>
 <strong>{sentence(remedy.condition)}</strong><span>{_describe_answer(step, remedy)}</span></label>
 {result if remedy.answer == "done" else None}</div>""")
     content = t"""<fieldset><legend>Your answer</legend>{choices}</fieldset>
@@ -123,4 +127,4 @@ def _describe_sequel(job: Job, step: StepStatus) -> str:
         return "The job stays cancelled until you retry it."
     if any(each.step != step.step for each in job.effects):
         return "The job is requeued once its other steps are resolved too."
-    return "The job is then requeued with all its attempts."
+    return "The job is then requeued, and its attempt count is reset."

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 from string.templatelib import Template
-from typing import Final
+from typing import Final, NamedTuple
 
-from leasekit.backends.base import Backend
+from leasekit.backends.handle import Database
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display import job_details
@@ -26,15 +26,28 @@ from leasekit.dashboard.pages.controls import show_controls
 from leasekit.dashboard.pages.job_list import show_progress, show_state
 from leasekit.dashboard.pages.layout import Page, Visit
 from leasekit.dashboard.pages.timeline import draw_timeline, name_event, read_events
-from leasekit.dashboard.web import Refusal
+from leasekit.dashboard.web import RequestError
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.job_status import Job
 from leasekit.queue.status import status
 from leasekit.queue.versions import read_versions
+from leasekit.records.events.reader import Event
 from leases import check_name
 
 MAX_SETTLED_STEPS: Final = 100
 LINKED_FIELDS: Final = "parent", "held by"
+MAX_READS: Final = 3
+NO_EVENTS: Final = (
+    "The history shows no attempt. A unique job can have shared the run of another. Otherwise the "
+    "events have expired, or this role may not read them."
+)
+
+
+class _Facts(NamedTuple):
+    job: Job | None
+    versions: dict[str | None, str]
+    events: list[Event]
+    has_earlier: bool  # events
 
 
 def show_job(visit: Visit) -> Page:
@@ -44,11 +57,9 @@ def show_job(visit: Visit) -> Page:
     try:
         check_name("name", name)
     except ValueError as error:
-        raise Refusal(400, f"The address is invalid: {error}") from None
-    backend = locate_existing(visit.db)
-    versions = retry_briefly(partial(read_versions, backend, name))
-    snapshot, title = status(name, db=visit.db), cut(name, MAX_NAME_LENGTH)
-    job = next(iter((*snapshot.jobs, *snapshot.ended)), None)
+        raise RequestError(400, f"The address is invalid: {error}") from None
+    before, title = request.number("before"), cut(name, MAX_NAME_LENGTH)
+    job, versions, events, has_earlier = _read(visit.db, name, before)
     if job is None:
         missing = "No job or hold has this name, and the history has no event of it."
         return Page(title, t"<section>{missing}</section>", status=404)
@@ -57,7 +68,9 @@ def show_job(visit: Visit) -> Page:
         t'<p class="state">{show_state(job)} {show_progress(job)}</p>',
         _show_reason(job, has_values=has_values),
         list(show_controls(request, job, details, versions)),
-        section("Timeline", _show_timeline(backend, job, details, request.number("before"))),
+        section(
+            "Timeline", _show_timeline(job, events, has_earlier=has_earlier, has_later=bool(before))
+        ),
         _show_values(job, details, is_requested=has_values),
         _show_steps(details, has_values=has_values),
         list(_show_errors(details, has_values=has_values)),
@@ -66,24 +79,41 @@ def show_job(visit: Visit) -> Page:
     return Page(title, content)
 
 
+def _read(db: Database, name: str, before: int | None) -> _Facts:
+    """Read again if the state has changed meanwhile, because the timeline would contradict it."""
+    backend = locate_existing(db)
+    read_latest_versions = partial(retry_briefly, partial(read_versions, backend, name))
+    latest = read_latest_versions()
+    for _ in range(MAX_READS):
+        versions, snapshot = latest, status(name, db=db)
+        job = next(iter((*snapshot.jobs, *snapshot.ended)), None)
+        recent = job.details.history if job and job.details else ()
+        # An edit is recorded under the real path of its file.
+        events, has_earlier = (
+            read_events(backend, recent[-1].name, before) if recent else ([], False)
+        )
+        latest = read_latest_versions()
+        if latest[None] == versions[None]:
+            break
+    return _Facts(job, versions, events, has_earlier)
+
+
 def _show_reason(job: Job, *, has_values: bool) -> Content:
     return job.reason and t'<p class="error">{error_text(job.reason, has_values=has_values)}</p>'
 
 
-def _show_timeline(backend: Backend, job: Job, details: Details, before: int | None) -> Content:
-    if not details.history and job.state == "waiting" and not job.started_at:
-        return t"<p>No attempt has started.</p>"
-    if not details.history:
-        return t"<p>The history has no event of this name, or this role may not read it.</p>"
-    events, has_earlier = read_events(backend, details.history[-1].name, before)
+def _show_timeline(job: Job, events: list[Event], *, has_earlier: bool, has_later: bool) -> Content:
+    if not (events or has_later):
+        is_new = job.state in ("waiting", "cancelled") and not job.started_at
+        return t"<p>{'No attempt has started.' if is_new else NO_EVENTS}</p>"
     links = []
     if has_earlier:
         earlier = address("job", name=job.name, before=events[0].number)
         links.append(t'<a href="{earlier}">Earlier events</a>')
-    if before:
+    if has_later:
         links.append(t'<a href="{address("job", name=job.name)}">Latest events</a>')
     pages = t'<nav class="tabs" aria-label="Pages">{links}</nav>' if links else None
-    return [pages, draw_timeline(events, has_later=bool(before))]
+    return [pages, draw_timeline(events, has_later=has_later)]
 
 
 def _show_values(job: Job, details: Details, *, is_requested: bool) -> Content:

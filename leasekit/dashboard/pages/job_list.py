@@ -11,7 +11,7 @@ from leasekit.cli.display.verbose import format_time
 from leasekit.dashboard.markup import Content, address, badge, cut, error_text, link_to, table
 from leasekit.dashboard.pages.layout import Page, Visit
 from leasekit.dashboard.pages.overview import explain_adding
-from leasekit.dashboard.web import Refusal
+from leasekit.dashboard.web import RequestError
 from leasekit.queue.job_list import list_jobs
 from leasekit.queue.job_status import JOB_STATES, Job
 
@@ -27,7 +27,7 @@ def show_jobs(visit: Visit) -> Page:
     try:
         found = list_jobs(**filters, limit=PAGE_SIZE + 1, before=before, db=visit.db)
     except ValueError as error:
-        raise Refusal(400, f"A filter is invalid: {error}") from None
+        raise RequestError(400, f"A filter is invalid: {error}") from None
     jobs, links = found[:PAGE_SIZE], []
     if before is not None:
         links.append(t'<a href="{address("jobs", **filters)}">Newest</a>')

@@ -10,7 +10,7 @@ from leasekit.backends.urls import locate
 from leasekit.cli.display.columns import format_duration
 from leasekit.cli.display.verbose import format_time
 from leasekit.dashboard.markup import Content, address
-from leasekit.dashboard.summary import Summary, SummaryCache
+from leasekit.dashboard.summary import QueueSummary, SummaryCache
 from leasekit.dashboard.web import Request
 from leasekit.util.text import escape_unprintable
 
@@ -32,7 +32,7 @@ class Page(NamedTuple):
 
     title: str
     content: Content
-    summary: Summary | None = None  # if it shows one, which can be some seconds old
+    summary: QueueSummary | None = None  # if it shows one, which can be some seconds old
     status: int = 200
     refreshes: bool = True
 
@@ -78,7 +78,7 @@ def _is_current(request: Request, path: str) -> str:
     return "page" if request.path == f"/{path}" else "false"
 
 
-def _describe_age(summary: Summary | None) -> str:
+def _describe_age(summary: QueueSummary | None) -> str:
     if summary is None:
         return f"as of {format_time(datetime.now(UTC))}"
     age = format_duration(time.monotonic() - summary.read_at)

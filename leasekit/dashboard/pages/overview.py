@@ -27,8 +27,8 @@ from leasekit.dashboard.markup import (
 from leasekit.dashboard.pages.chart import PERIODS, draw_chart
 from leasekit.dashboard.pages.layout import Page, Visit
 from leasekit.dashboard.pages.timeline import name_event
-from leasekit.dashboard.summary import Summary
-from leasekit.dashboard.web import Refusal
+from leasekit.dashboard.summary import QueueSummary
+from leasekit.dashboard.web import RequestError
 from leasekit.queue.health import Problem
 from leasekit.records.jobs.names import quoted
 from leasekit.util.shell import format_command
@@ -38,8 +38,8 @@ def show_overview(visit: Visit) -> Page:
     """Return the page."""
     period = visit.request.query.get("period", "hour")
     if period not in PERIODS:
-        raise Refusal(400, "The address is invalid: period must be hour or day.")
-    summary = visit.summaries.get(visit.db)
+        raise RequestError(400, "The address is invalid: period must be hour or day.")
+    summary = visit.summaries.get(visit.db, visit.request.acted_at_ms)
     content = [
         _show_verdict(summary),
         section("Jobs", _show_counts(summary) if summary.groups else explain_adding(visit)),
@@ -71,7 +71,7 @@ def show_problem(problem: Problem) -> Template:
     return t"<li>{parts}{with_code(rest)}</li>"
 
 
-def _show_verdict(summary: Summary) -> Template:
+def _show_verdict(summary: QueueSummary) -> Template:
     scope = f"It counts a job or a schedule as overdue after {ATTENTION_SECONDS:g} s."
     warnings = [t"<p>{sentence(error_text(each))}</p>" for each in summary.warnings]
     if not summary.problems:
@@ -82,7 +82,7 @@ def _show_verdict(summary: Summary) -> Template:
 <p><a href="{address("attention")}">See what needs attention</a></p></section>"""
 
 
-def _show_counts(summary: Summary) -> Template:
+def _show_counts(summary: QueueSummary) -> Template:
     present = {state for counts in summary.groups.values() for state in counts}
     states = [state for state in STATE_ORDER if state in present]
 
@@ -97,7 +97,7 @@ def _show_counts(summary: Summary) -> Template:
     return t'<div class="counts">{table(["task or queue", *states], rows)}</div>'
 
 
-def _show_history(summary: Summary, period: str) -> Iterator[Template]:
+def _show_history(summary: QueueSummary, period: str) -> Iterator[Template]:
     if summary.history is None:
         yield section("Attempts", t"<p>This role may not read the history.</p>")
         return
@@ -119,7 +119,7 @@ def _show_history(summary: Summary, period: str) -> Iterator[Template]:
     )
 
 
-def _show_workers(summary: Summary) -> Template:
+def _show_workers(summary: QueueSummary) -> Template:
     if not summary.workers:
         message = UNREADABLE.format("workers") if summary.workers is None else NO_WORKERS
         return t"<p>{sentence(message)}.</p>"
@@ -135,7 +135,7 @@ def _show_workers(summary: Summary) -> Template:
     return table(["worker", "state", "group", "detail"], rows)
 
 
-def _show_schedules(summary: Summary) -> Content:
+def _show_schedules(summary: QueueSummary) -> Content:
     if summary.schedules is None:
         return section("Schedules", t"<p>{sentence(UNREADABLE.format('schedules'))}.</p>")
     rows = []
@@ -150,7 +150,7 @@ def _show_schedules(summary: Summary) -> Content:
     return section("Schedules", table(["task", "times", "last run"], rows)) if rows else None
 
 
-def _show_holds(summary: Summary) -> Content:
+def _show_holds(summary: QueueSummary) -> Content:
     if not summary.holds:
         return None
     rows = ((link_to(each.name), describe_state(each)) for each in summary.holds)

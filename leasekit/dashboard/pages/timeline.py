@@ -41,7 +41,7 @@ SILENCE: Final = "That worker has recorded no end, so it is dead, or still pause
 LEGEND: Final = (
     "Each worker that gets the lease has a higher epoch. If one stops renewing its lease, as when "
     "it is paused or killed, another takes over, and the library rejects what the earlier one "
-    "still writes through it."
+    "still writes through it. Until that one ends, its lane is hatched."
 )
 
 

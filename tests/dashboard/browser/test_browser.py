@@ -170,6 +170,18 @@ class SQLiteTest(BothDatabasesTestCase):
         self.server.terminate()
         expect(page.locator("#refresh")).to_contain_text("out of date")
 
+    def test_second_half_of_a_double_click_presses_nothing_on_the_next_page(self):
+        self.set_up_queue()
+        add("a")
+        page = self.open("job?name=a")
+        animations = page.context.new_cdp_session(page)
+        animations.send("Animation.setPlaybackRate", {"playbackRate": 0})  # stays in that moment
+        press(page, "Cancel job")
+        page.get_by_role("button", name="Retry job").click(force=True)
+        animations.send("Animation.setPlaybackRate", {"playbackRate": 1})
+        press(page, "Retry job")
+        expect(page.get_by_role("status")).to_have_text("The job was requeued.")
+
     def test_name_survives_the_browser_unchanged(self):
         self.set_up_queue()
         name = '<img src=x onerror=alert(1)> "é" 任务 +&#%20\r\n\n\t/../'
