@@ -142,7 +142,8 @@ class ActionTest(DashboardTestCase):
 
         self.work(fail_after_payment, attempts=1)
         retry("a")
-        self.work(refund)
+        with mock.patch("leasekit.holds.effects.replay_rule.DEFAULT_WAIT_SECONDS", 0):
+            self.work(refund)
         page = self.client.job("a")
         self.assertIn("skipped step 'payment'", page.text)
         self.assertEqual(
