@@ -135,10 +135,8 @@ They can contain secrets that the redaction misses.</p>""",
         elif job.state == "done":
             texts["Result"] = value_text(details.result)
     values = [t"<h3>{label}</h3><pre>{text}</pre>" for label, text in texts.items()]
-    hide = (
-        t'<p id="values"><a class="button" href="{address("job", name=job.name)}">Hide them</a></p>'
-    )
-    return section(heading, [hide, values])
+    hide = t'<a class="button" href="{address("job", name=job.name)}">Hide them</a>'
+    return section(heading, t'<p id="values">{hide}</p>{values}')
 
 
 def _show_steps(details: Details, *, has_values: bool) -> Content:
@@ -154,10 +152,9 @@ def _show_steps(details: Details, *, has_values: bool) -> Content:
         for step in details.steps
         if step.step not in omitted
     ]
+    listed = table(["step", "state", "key", "outcome"], rows)
     rest = t"<p>and {len(omitted):,} more steps that are done</p>" if omitted else None
-    return (
-        section("Steps", [table(["step", "state", "key", "outcome"], rows), rest]) if rows else None
-    )
+    return section("Steps", [listed, rest]) if rows else None
 
 
 def _show_outcome(step: StepStatus, *, has_values: bool) -> Content:

@@ -19,7 +19,6 @@ from leasekit.records.events.model import (
     JOB_KINDS,
     OPERATOR_KINDS,
     REJECTION_KINDS,
-    STARTING_KINDS,
     is_problem,
 )
 from leasekit.records.events.reader import Event, parse_event
@@ -121,10 +120,9 @@ def _find_lanes(events: Sequence[Event]) -> list[Lane]:
         lane.events.append(event)
         if event.event == "taken_over" and holder and not holder.ending():
             holder.takeover = event
-        # The page can begin after the start of an attempt.
-        if event.event in STARTING_KINDS or (
-            holder is None and lane.worker() and lane.epoch != OPERATORS
-        ):
+        # The page can begin after the start of an attempt, or with the event of a stale worker.
+        is_latest = lane.epoch > (holder.epoch if holder else OPERATORS)
+        if is_latest and event.event not in (*REJECTION_KINDS, *JOB_KINDS):
             holder = lane
     return sorted(lanes.values(), key=lambda lane: (lane.epoch == OPERATORS, lane.epoch))
 
