@@ -138,7 +138,12 @@ class ModelSession:
         return self.database.read_step(step)
 
     def update_step(
-        self, name: str, step: str, transition: StepTransition, caller: object
+        self,
+        name: str,
+        step: str,
+        transition: StepTransition,
+        caller: object,
+        precondition: None = None,
     ) -> Effect | None:
         new = transition(self.read_step(name, step), NOW)
         self.database = self.database.with_effect(step, new.effect)
