@@ -84,7 +84,7 @@ class BothDatabasesTestCase(SceneTestCase):
         stale = page.context.new_page()
         stale.goto(page.url)
         stale.get_by_label("Refresh").uncheck()
-        for keystroke in *["Tab"] * 5, "Space", "Tab":
+        for keystroke in *["Tab"] * 5, "Space", "Tab", "Tab":
             page.keyboard.press(keystroke)
         page.keyboard.type('{"id": "ch_17"}')
         page.keyboard.press("Tab")
