@@ -135,9 +135,11 @@ def _draw_cell(lane: Lane, event: Event) -> Template:
     if event is lane.takeover:
         return t'<td><div class="event stalled">has lost the lease</div></td>'
     is_between = lane.events[0].number < event.number < lane.events[-1].number
-    if not is_between or lane.epoch == OPERATORS:
-        return t"<td></td>"
-    return t'<td class="{"stale" if lane.has_lost_before(event) else "continues"}"></td>'
+    if lane.has_lost_before(event) and (is_between or not lane.ending()):
+        return t'<td class="stale"></td>'
+    return (
+        t'<td class="continues"></td>' if is_between and lane.epoch != OPERATORS else t"<td></td>"
+    )
 
 
 def _choose_tone(event: Event) -> str:
