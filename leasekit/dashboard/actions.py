@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from leasekit.backends.handle import Database
 from leasekit.dashboard.markup import Content
-from leasekit.dashboard.web import Request, RequestError
+from leasekit.dashboard.web import Request, RequestError, matches_secret
 from leasekit.queue import api
 from leasekit.queue.versions import require_version
 from leasekit.records.jobs import values
@@ -56,7 +56,7 @@ def read_actions(request: Request) -> list[Action]:
             "proxy must pass that header on with its port, unless you use HTTPS.",
         )
     text, token = request.form.get("actions", ""), request.form.get("token", "")
-    if not hmac.compare_digest(token.encode(), _sign(request, text).encode()):
+    if not matches_secret(token, _sign(request, text)):
         message = (
             "The form has expired, so nothing was changed. Allow cookies, and reload the page."
         )
@@ -76,7 +76,7 @@ def apply(action: Action, request: Request, db: Database) -> None:
             else:
                 api.resolve_if(*resolve, again=answer == "again", accept=answer == "accept")
         elif action.verb == "retry":
-            api.retry_if(precondition, [action.name], db)
+            api.retry_if(precondition, action.name, db)
         elif action.verb == "cancel":
             api.cancel_if(precondition, action.name, db)
         else:

@@ -1,6 +1,5 @@
 """Serve the dashboard on the loopback interface, to a browser that has presented its token."""
 
-import hmac
 import os
 import re
 import secrets
@@ -11,7 +10,7 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 from leasekit.dashboard.routes import Dashboard
-from leasekit.dashboard.web import Request, RequestError, Response, redirect
+from leasekit.dashboard.web import Request, RequestError, Response, matches_secret, redirect
 from leasekit.util.shell import program
 from leasekit.util.suspension import allow_suspension
 
@@ -70,9 +69,9 @@ class DashboardServer(ThreadingMixIn, WSGIServer):
                 403, f"The dashboard answers only at {LOOPBACK} and localhost."
             ).to_response()
         cookie = f"leases_{host[1] or 80}"  # a browser sends a host's cookies to all of its ports
-        if _is_equal(request.query.get("token", ""), self._token):
+        if matches_secret(request.query.get("token", ""), self._token):
             return self._log_in(request, cookie)
-        if _is_equal(request.cookie(cookie), self._session):
+        if matches_secret(request.cookie(cookie), self._session):
             return self._dashboard.respond(request)
         message = "Open the whole address that `leases dashboard` has printed, with its token."
         return RequestError(403, message).to_response()
@@ -85,7 +84,3 @@ class DashboardServer(ThreadingMixIn, WSGIServer):
             f"{cookie}={self._session}; Path=/; HttpOnly; SameSite=Strict"
         )
         return response
-
-
-def _is_equal(given: str, secret: str) -> bool:
-    return hmac.compare_digest(given.encode(), secret.encode())

@@ -41,15 +41,15 @@ class Response:
     media_type: str = "text/plain"
     headers: dict[str, str] = field(default_factory=dict)
 
-    def list_headers(self) -> list[tuple[str, str]]:
+    def all_headers(self) -> dict[str, str]:
         """Return all headers but the length."""
         content_type = {"Content-Type": f"{self.media_type}; charset=utf-8"}
-        return list((content_type | self.headers | dict(SECURITY_HEADERS)).items())
+        return {**content_type, **self.headers, **SECURITY_HEADERS}
 
     def send(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
         """Answer a WSGI call."""
         body = self.text.encode()
-        headers = [*self.list_headers(), ("Content-Length", str(len(body)))]
+        headers = [*self.all_headers().items(), ("Content-Length", str(len(body)))]
         start_response(f"{self.status} {HTTPStatus(self.status).phrase}", headers)
         return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
 
@@ -129,6 +129,11 @@ class Request:
         secure = "; Secure" if self.environ["wsgi.url_scheme"] == "https" else ""
         # With Strict, following a link from another site would void the forms of open tabs.
         response.headers["Set-Cookie"] = f"{cookie}; HttpOnly; SameSite=Lax{secure}"
+
+
+def matches_secret(given: str, secret: str) -> bool:
+    """Compare in a time that reveals nothing about the secret."""
+    return secrets.compare_digest(given.encode(), secret.encode())
 
 
 def _is_number(text: str) -> bool:

@@ -65,7 +65,7 @@ class DashboardAdmin(admin.ModelAdmin):  # type: ignore[type-arg]  # only its st
         home = reverse("admin:index", current_app=self.admin_site.name)
         with program.set(("python3", "manage.py", "leases")):
             response = self._dashboard.respond(authorized, parent=("Admin site", home))
-        headers = dict(response.list_headers())
+        headers = response.all_headers()
         cookie = headers.pop("Set-Cookie", "")
         converted = HttpResponse(response.text, status=response.status, headers=headers)
         converted.cookies.load(cookie)
