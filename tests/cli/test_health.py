@@ -11,7 +11,7 @@ from unittest import mock
 from leasekit import add, cancel, hold, resolve, status
 from leasekit.backends.shared_session import SharedSession
 from leasekit.holds.held import gate_of
-from leasekit.records.jobs.lock_waits import Blockage
+from leasekit.records.jobs.lock_waits import BlockedFence
 from leasekit.util.synchronous import run_synchronously
 from tests.records.events.support import HistoryTestCase, fail
 from tests.support.commands import CommandTest
@@ -47,9 +47,9 @@ class CheckTest(HealthTestCase):
             checks.append(self.check())
             if len(checks) < 5:
                 error = OSError()
-                Blockage("a paused worker", may_be_own=False).attach_to(error)
+                BlockedFence("a paused worker", may_be_own=False).attach_to(error)
                 raise error
-            held._gate.report_blockage(None)
+            held._gate.report_blocked_fence(None)
             self.wait_until(lambda: self.check() == 0)
 
         checks = []

@@ -9,7 +9,7 @@ from unittest import mock
 
 from leasekit import Retry, status
 from leasekit.records.jobs import blocked
-from leasekit.records.jobs.lock_waits import Blockage
+from leasekit.records.jobs.lock_waits import BlockedFence
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.slow import slow
 
@@ -80,7 +80,7 @@ class RequeueTest(WaitingTestCase):
             if self.runs == 1:
                 self.seal(held)
             # The first attempt has ended, and a thread that it left behind is still waiting.
-            gates[0].report_blockage(Blockage("late", may_be_own=False))
+            gates[0].report_blocked_fence(BlockedFence("late", may_be_own=False))
             held._gate.session.submit(id).result()
             reasons.append(status("job").jobs[0].reason)
 

@@ -8,7 +8,7 @@ from leasekit.holds.stop import is_limit_error
 from leasekit.holds.suspects import Suspected
 from leasekit.records.events.exceptions import describe_exception, name_type, walk_exceptions
 from leasekit.records.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
-from leasekit.records.jobs.lock_waits import Blockage, find_blockage
+from leasekit.records.jobs.lock_waits import BlockedFence, find_blocked_fence
 from leasekit.records.jobs.outcomes import JobResult, Verdict, VerdictKind
 
 
@@ -53,10 +53,10 @@ def stopped(error: BaseException | None = None) -> HandlerExit:
     return HandlerExit(Verdict(VerdictKind.STOPPED, reason), error, stops_worker=error is not None)
 
 
-def blocked(blockage: Blockage, error: BaseException | None = None) -> HandlerExit:
+def blocked(blocked_fence: BlockedFence, error: BaseException | None = None) -> HandlerExit:
     """Describe a handler that did not get a lock in the application's database."""
-    kind = VerdictKind.LOCKED if blockage.may_be_own else VerdictKind.BLOCKED
-    return HandlerExit(to_verdict(kind, blockage.detail, error), error)
+    kind = VerdictKind.LOCKED if blocked_fence.may_be_own else VerdictKind.BLOCKED
+    return HandlerExit(to_verdict(kind, blocked_fence.detail, error), error)
 
 
 def raised(error: Exception) -> HandlerExit:
@@ -76,8 +76,8 @@ def raised(error: Exception) -> HandlerExit:
         kind = VerdictKind.LACKS_RESULT
     elif any(map(is_final, walk_exceptions(error, includes_caught=False))):
         return refused(describe_exception(error), error)
-    elif blockage := find_blockage(error):
-        return blocked(blockage, error)
+    elif blocked_fence := find_blocked_fence(error):
+        return blocked(blocked_fence, error)
     elif is_limit_error(error):  # its message says so
         summary = str(error)
     verdict = Verdict(

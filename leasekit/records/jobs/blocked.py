@@ -7,7 +7,7 @@ from leasekit.backends.base import Parameters, Session
 from leasekit.backends.shared_session import SharedSession
 from leasekit.records.events.model import BLOCKED_DETAIL
 from leasekit.records.jobs import sql
-from leasekit.records.jobs.lock_waits import Blockage
+from leasekit.records.jobs.lock_waits import BlockedFence
 from leasekit.records.jobs.outcomes import NO_REASON, Reason, ReasonKind
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.util.text import storable_text
@@ -34,18 +34,18 @@ class ReasonWriter:
         self._session = session
         self._is_blocked = claimed.reason.kind is ReasonKind.BLOCKED
 
-    def report(self, blockage: Blockage | None) -> None:
+    def report(self, blocked_fence: BlockedFence | None) -> None:
         """Store a change in the background, because the caller's transaction is open."""
-        if self._is_blocked != (blockage is not None):
-            self._is_blocked = blockage is not None
-            self._session.submit(partial(self._store, blockage))
+        if self._is_blocked != (blocked_fence is not None):
+            self._is_blocked = blocked_fence is not None
+            self._session.submit(partial(self._store, blocked_fence))
 
-    def _store(self, blockage: Blockage | None, session: Session) -> None:
+    def _store(self, blocked_fence: BlockedFence | None, session: Session) -> None:
         job = self._claimed
         number = job.reason.lock_waits
         reason = NO_REASON if number else job.reason  # the attempt still knows the number
-        if blockage:
-            text = describe_wait(number + 1, storable_text(blockage.detail))
+        if blocked_fence:
+            text = describe_wait(number + 1, storable_text(blocked_fence.detail))
             reason = Reason(text, ReasonKind.BLOCKED, number + 1)
         with session.transaction() as transaction:
             parameters: Parameters = {

@@ -9,10 +9,10 @@ from leasekit.records.events.exceptions import walk_exceptions
 from leases import result_code, scoped
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
-BLOCKAGE_MARK: Final = "_leases_blockage"
+BLOCKED_FENCE_MARK: Final = "_leases_blocked_fence"
 
 
-class Blockage(NamedTuple):
+class BlockedFence(NamedTuple):
     """Why the work did not get a lock in the application's database."""
 
     detail: str  # names the holder of the lock, and the remedy
@@ -20,13 +20,13 @@ class Blockage(NamedTuple):
 
     def attach_to(self, error: Exception) -> None:
         """Mark the driver's exception, whose type the caller relies on."""
-        setattr(error, BLOCKAGE_MARK, self)
+        setattr(error, BLOCKED_FENCE_MARK, self)
 
 
-def find_blockage(error: BaseException | None) -> Blockage | None:
-    """Return the blockage of an exception, or of any that it has replaced or contains."""
-    marks = (vars(each).get(BLOCKAGE_MARK) for each in walk_exceptions(error))
-    return next((mark for mark in marks if isinstance(mark, Blockage)), None)
+def find_blocked_fence(error: BaseException | None) -> BlockedFence | None:
+    """Return what `attach_to` has put on an exception, or on any that it replaced or contains."""
+    marks = (vars(each).get(BLOCKED_FENCE_MARK) for each in walk_exceptions(error))
+    return next((mark for mark in marks if isinstance(mark, BlockedFence)), None)
 
 
 def is_locked_file(error: BaseException | None) -> bool:
