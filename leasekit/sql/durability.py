@@ -13,9 +13,10 @@ from functools import partial
 from typing import Any, Final
 
 from leasekit.backends.postgres.replication import WAIT_CANCELLED, WAIT_FUNCTION
-from leasekit.holds.calls import ActiveCall, enclosing_calls
+from leasekit.holds.calls import ActiveCall, Check, enclosing_calls
 from leasekit.holds.files.durability import syncing
 from leasekit.holds.gate import WriteGate
+from leasekit.holds.participants import CheckList, Role
 from leasekit.records.events.logger import warn_once
 from leases import OutcomeUnknown, raise_if_interrupt
 
@@ -29,6 +30,17 @@ WARNING: Final = (
 )
 
 
+class _Commits(CheckList):
+    role = Role.UNDURABLE_COMMIT
+
+
+def _add_check(gate: WriteGate, calls: Sequence[ActiveCall], database: str, check: Check) -> None:
+    """Run a database's check before the work succeeds, and before any of `calls` has a result."""
+    gate.participants.find_or_add(_Commits).checks[database] = check
+    for call in calls:
+        call.result_checks[database] = check
+
+
 def protect_file(gate: WriteGate, file: str, settings: Sequence[Any]) -> None:
     """Make a SQLite transaction durable, given the last columns of LOCK_FENCE."""
     synchronous, journal_mode = settings[0], settings[1]
@@ -37,11 +49,11 @@ def protect_file(gate: WriteGate, file: str, settings: Sequence[Any]) -> None:
     elif journal_mode in ("off", "memory"):
         warn_once(WARNING, file, f"PRAGMA journal_mode = {journal_mode.upper()}")
     elif journal_mode == "delete" and synchronous < EXTRA:  # deleting the journal is the commit
-        gate.add_commit_check(enclosing_calls.get(), file, partial(_sync, os.path.dirname(file)))
+        _add_check(gate, enclosing_calls.get(), file, partial(_sync, os.path.dirname(file)))
     elif synchronous < FULL:
         # Closing a descriptor would release SQLite's locks on a file, but these two have none.
         suffix = "-wal" if journal_mode == "wal" else "-journal"
-        gate.add_commit_check(enclosing_calls.get(), file, partial(_sync, file + suffix))
+        _add_check(gate, enclosing_calls.get(), file, partial(_sync, file + suffix))
 
 
 def _sync(path: str) -> OSError | None:
@@ -87,7 +99,7 @@ class _WarningListener:
         gate = self.gate()
         if source_function == WAIT_FUNCTION and gate:
             message = f"a failover can lose a fenced transaction: {WAIT_CANCELLED}"
-            gate.add_commit_check(self.calls, "server", partial(OutcomeUnknown, message))
+            _add_check(gate, self.calls, "server", partial(OutcomeUnknown, message))
 
 
 _listeners: Final[weakref.WeakKeyDictionary[object, _WarningListener]] = weakref.WeakKeyDictionary()

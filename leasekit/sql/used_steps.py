@@ -8,11 +8,12 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 
 from leasekit.errors import mark_final
+from leasekit.holds.participants import Participant, Role
 
 type StepKey = tuple[Hashable, str]  # a database and a step
 
 
-def reused_step_error(step: str) -> ValueError:
+def _reused_step_error(step: str) -> ValueError:
     """Return the error for a step that one attempt has used twice."""
     message = (
         f"step {step!r} was already used in this attempt; give each item its own step or, if the "
@@ -22,8 +23,10 @@ def reused_step_error(step: str) -> ValueError:
 
 
 @dataclass(eq=False)
-class UsedSteps:
+class UsedSteps(Participant):
     """The steps that one holder has given to `record_once`."""
+
+    role = Role.REUSED_STEP
 
     _all: set[StepKey] = field(default_factory=set)
     _recent: set[StepKey] = field(default_factory=set)  # since the work could have started again
@@ -31,6 +34,7 @@ class UsedSteps:
     _undone: set[StepKey] = field(default_factory=set)  # rolled back, and not reached again
     _retried: set[StepKey] = field(default_factory=set)  # rolled back, and reached again
     _suspect: str | None = None  # repeated since then
+    _refusal: ValueError | None = None  # the first that `refuse` has returned
 
     def has_seen(self, key: StepKey) -> bool:
         """Return whether this attempt has used a step."""
@@ -51,8 +55,14 @@ class UsedSteps:
         if is_new:
             self._uncommitted.add(key)
 
+    def refuse(self, step: str) -> ValueError:
+        """Return the error for a reused step. It fails the work even if the caller catches it."""
+        error = _reused_step_error(step)
+        self._refusal = self._refusal or error
+        return error
+
     def suspect(self, step: str) -> bool:
-        """Note a step that has come again after a failure. Return whether `check` must decide."""
+        """Note a step that has come again after a failure. Return whether the end must decide."""
         if self._undone:
             self._suspect = self._suspect or step
         return bool(self._undone)
@@ -68,6 +78,7 @@ class UsedSteps:
             self._undone |= self._uncommitted - self._retried
         self._uncommitted = set()
 
-    def check(self) -> ValueError | None:
+    def check_end(self) -> ValueError | None:
         """Return the error for work that ends after it has skipped the second of two items."""
-        return None if self._suspect is None else reused_step_error(self._suspect)
+        refusal, self._refusal = self._refusal, None  # whose traceback refers to the gate
+        return refusal or (None if self._suspect is None else _reused_step_error(self._suspect))

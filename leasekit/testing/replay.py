@@ -12,6 +12,7 @@ from leasekit.errors import Retry
 from leasekit.holds.effects.step_call import StepCall
 from leasekit.holds.effects.steps import steps_of
 from leasekit.holds.held import Held, gate_of
+from leasekit.holds.participants import Participant, Role
 from leasekit.queue.details import Details
 from leasekit.queue.status import status
 from leasekit.records.events.exceptions import describe_exception
@@ -87,6 +88,13 @@ class _SuccessDiscarded(Exception):
     """The first attempt has passed every other check."""
 
 
+class _SuccessDiscarder(Participant):
+    role = Role.DISCARDED_SUCCESS
+
+    def check_end(self) -> Exception:
+        return _SuccessDiscarded()
+
+
 class _Interrupted(Exception):
     """The attempt has ended between two acts, as after a crash."""
 
@@ -150,8 +158,8 @@ class _Attempt:
             return handler(held)
 
         def end(held: Held, value: object) -> object:
-            if discards_success:  # in the last check, so that any real failure comes first
-                gate_of(held).end_checks[end] = _SuccessDiscarded
+            if discards_success:
+                gate_of(held).participants.add(_SuccessDiscarder())
             return value
 
         def call(held: Held) -> object:

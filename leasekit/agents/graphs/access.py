@@ -69,7 +69,7 @@ class FencedAccess:
 
     def check_replay(self, start: SavedTask) -> None:
         """Raise GiveUp unless the replay rule allows the checkpoint that starts a superstep."""
-        if rule := self._work.states.get(ReplayRule):
+        if rule := self._work.participants.find(ReplayRule):
             rule.check_checkpoint(start)
 
     async def _run_to_its_end[Result](self, operation: Callable[[], Awaitable[Result]]) -> Result:

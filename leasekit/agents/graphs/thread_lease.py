@@ -12,6 +12,7 @@ from leasekit.errors import Done, Retry, Taken
 from leasekit.holds.effects import protocol
 from leasekit.holds.held import Held, gate_of
 from leasekit.holds.lease_client import LeaseClient
+from leasekit.holds.participants import Participant
 from leasekit.records.jobs.operations import read_name_states
 from leasekit.records.leases import grants
 from leasekit.records.steps.stored_format import digest
@@ -21,7 +22,7 @@ WAIT_SECONDS: Final = 1.0
 OWNER: Final = re.compile(r"turn (?P<turn>\w+)/(?P<epoch>\d+) on ")  # the epoch of its job
 
 
-class ThreadLease:
+class ThreadLease(Participant):
     """The lease has the thread's name, or `NAME/turn` if a job of that name is done.
 
     Attributes:
@@ -46,7 +47,7 @@ class ThreadLease:
             reason = f"waiting for {taken.owner!r}, which holds {self.thread_id!r}"
             raise Retry(after=WAIT_SECONDS, reason=reason) from None
         self.gate.scheduler.add(client)
-        self.gate.end_checks[self] = self._stop_renewal
+        self.gate.participants.add(self)
         holder = Held(client.lease.resource, client.initial_epoch, self._held.lost, None)
         holder._gate = gate = copy.copy(self.gate)
         gate.client, gate.kind, gate.states, gate.lock_name = client, "recurring", {}, None
@@ -70,7 +71,7 @@ class ThreadLease:
         lease, _ = grants.claim(session, name, owner, job.ttl_ms, is_recorded=False)
         return LeaseClient(session, lease, job.ttl_ms, job.stop)
 
-    def _stop_renewal(self) -> None:
+    def check_end(self) -> None:
         """Let the lease expire if the work ends inside the block, as in a generator."""
         if client := self._client:
             client.stop_renewal()

@@ -13,10 +13,9 @@ from leasekit.agents.replay.holder import replay_of
 from leasekit.agents.replay.turn_steps import StoredStep, TurnSteps
 from leasekit.backends.base import Session
 from leasekit.errors import GiveUp
-from leasekit.holds.effects.call_site import caller_of
 from leasekit.holds.effects.protocol import Driver, run_with_retries
 from leasekit.holds.effects.replay_rule import rule_of
-from leasekit.holds.effects.steps import steps_of
+from leasekit.holds.effects.steps import caller_of, steps_of
 from leasekit.holds.gate import WriteGate
 from leasekit.records.steps.stored_format import INHERITED_EPOCH, SavedTask, digest
 from leasekit.sql.state import state_of

@@ -17,6 +17,7 @@ from leasekit.agents.models.replies import load_object
 from leasekit.agents.models.requests import Output, ParsedRequest, text_of
 from leasekit.holds.calls import ticks
 from leasekit.holds.gate import WriteGate
+from leasekit.holds.participants import Participant
 from leasekit.records.events.logger import get_logger, warn_once
 from leasekit.records.steps.stored_format import Refusal
 
@@ -73,7 +74,7 @@ class _Failed(NamedTuple):
         return f"{self.refusal.type_name} {self.refusal.message}"
 
 
-class FailedRequests:
+class FailedRequests(Participant):
     """The requests of one holder that neither a retry nor a fallback model has answered.
 
     `acted_tick` is that of `Steps`.
@@ -138,6 +139,10 @@ class FailedRequests:
             self._has_warned = True
             get_logger().warning(UNANSWERED_WARNING, self._name, failed[0].refusal.type_name)
 
+    def check_end(self) -> None:
+        """Only warn, because the work may have done without the reply on purpose."""
+        self.warn()
+
     def _list_unanswered(self) -> list[_Failed]:
         failed = self._by_subject.copy().values()
         return [each for each in failed if each.refusal.type_name != CANCELLED]
@@ -148,7 +153,7 @@ def failed_requests_of(gate: WriteGate) -> FailedRequests:
     states = gate.states
     new = states.get(FailedRequests) or FailedRequests(gate.client.lease.resource)
     failed: FailedRequests = states.setdefault(FailedRequests, new)
-    gate.end_checks[failed] = failed.warn
+    gate.participants.add(failed)
     return failed
 
 

@@ -17,7 +17,7 @@ from leasekit.agents.models.matching import SelectedRequest
 from leasekit.agents.models.reactions import Conversations, Reaction, find_reaction
 from leasekit.agents.models.stored_replies import Reply
 from leasekit.agents.replay.departures import changed_question_error, find_answered
-from leasekit.agents.replay.holder import locate, replay_of
+from leasekit.agents.replay.holder import locate, note_async_calls, replay_of
 from leasekit.agents.replay.recording import ComparedRequest, Failure, Slot
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
 from leasekit.holds.calls import ActiveCall, Phase, ticks
@@ -76,7 +76,8 @@ class ModelCall(StepCall):
     def __init__(self, gate: WriteGate, selected: SelectedRequest, *, is_async: bool) -> None:
         super().__init__(gate, SOURCE, "model", may_repeat=True, is_async=is_async)
         self.selected = selected
-        gate.calls.has_async_tools |= is_async
+        if is_async:
+            note_async_calls(gate)
         self._agent = replay_of(gate)
         self._recording, self._failed = self._agent.recording, failed_requests_of(gate)
         self._conversations: Conversations = gate.states.setdefault(Conversations, Conversations())

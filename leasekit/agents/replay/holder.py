@@ -14,6 +14,7 @@ from leasekit.holds.effects.replay_rule import rule_of
 from leasekit.holds.effects.step_call import StepCall
 from leasekit.holds.effects.steps import Steps, steps_of
 from leasekit.holds.gate import WriteGate
+from leasekit.holds.participants import Participant
 from leasekit.records.steps.model import Call, Effect
 from leasekit.records.steps.stored_format import Act
 
@@ -126,6 +127,15 @@ def replay_of(gate: WriteGate) -> AgentReplay:
         AgentReplay, AgentReplay(steps_of(gate), gate.client.initial_epoch)
     )
     return replay
+
+
+class _AsyncCalls(Participant):
+    may_start_tasks = True
+
+
+def note_async_calls(gate: WriteGate) -> None:
+    """Note that the work has an asynchronous tool or client, whose call a new task can make."""
+    gate.participants.find_or_add(_AsyncCalls)
 
 
 def locate(active: StepCall) -> Place:

@@ -19,6 +19,7 @@ from leasekit.agents.replay.holder import new_call_site
 from leasekit.agents.tools import arguments
 from leasekit.holds.calls import ActiveCall, Phase, enclosing_calls
 from leasekit.holds.gate import WriteGate
+from leasekit.holds.participants import CheckList, Role
 from leases import raise_if_interrupt
 
 
@@ -84,30 +85,31 @@ class InvalidCall:
         self._context = copy_context()
         self._call, self._site = ActiveCall(gate.calls), new_call_site(gate)
         self._task = internals.RunningTask()
-        self._commit_checks = [each.commit_checks for each in self._call.list_ancestors()]
+        self._end_checks = gate.participants.find_or_add(_InvalidCalls).checks
+        self._result_checks = [each.result_checks for each in self._call.list_ancestors()]
 
     def wait_for_correction(self) -> None:
         """Keep the callers from being recorded, and the work from succeeding."""
-        if self._fail_if_too_late():
+        if self.fail_if_too_late():
             return
         if not self._task.withhold_result(self._gate, self._error):
             self._fail()
             return
-        self._gate.call_checks[self] = self._fail_if_too_late
-        for checks in self._gate.end_checks, *self._commit_checks:
+        for checks in self._end_checks, *self._result_checks:
             checks[self] = self._fail
 
     def note_valid_call(self, tool: str, values: Mapping[str, object]) -> None:
         """End the wait if the running code, which makes that call, corrects this one."""
-        if tool != self._tool or self._fail_if_too_late():
+        if tool != self._tool or self.fail_if_too_late():
             return
         is_inside = self._call.parent in (None, *enclosing_calls.get()) and self._task.is_current()
         if is_inside and self._supplied.matches(values):
             self._task.release_result()
-            for checks in self._gate.call_checks, self._gate.end_checks, *self._commit_checks:
+            for checks in self._end_checks, *self._result_checks:
                 checks.pop(self, None)
 
-    def _fail_if_too_late(self) -> Exception | None:
+    def fail_if_too_late(self) -> Exception | None:
+        """Decide the work, and return the decision, if no correction can come any more."""
         is_too_late = (
             self._call.parent not in (None, *self._call.list_ancestors())
             or self._task.has_ended()
@@ -118,13 +120,36 @@ class InvalidCall:
 
     def _fail(self) -> Exception:
         self._context.copy().run(self._decide, self._error)
-        self._gate.call_checks.pop(self, None)  # last, or a parallel checkpoint could pass
-        self._gate.end_checks.pop(self, None)
+        self._end_checks.pop(self, None)  # last, or a parallel checkpoint could pass
         return self._error
+
+
+class _InvalidCalls(CheckList):
+    """The key of a check is an `InvalidCall` or, outside any task and call, the tool's name."""
+
+    role = Role.INVALID_CALL
+
+    def list_waiting(self) -> list[InvalidCall]:
+        return [each for each in self.checks.copy() if isinstance(each, InvalidCall)]
+
+    def check_call(self) -> Exception | None:
+        decisions = [each.fail_if_too_late() for each in self.list_waiting()]
+        return next(filter(None, decisions), None)
+
+
+def require_valid_call(gate: WriteGate, tool: str, error: TypeError) -> None:
+    """Fail the work with `error` unless `note_bound_call` follows. No retry can skip this call."""
+    gate.participants.find_or_add(_InvalidCalls).checks[tool] = lambda: error
+
+
+def note_bound_call(gate: WriteGate, tool: str) -> None:
+    """Undo `require_valid_call`, because a call's arguments have fit the tool's signature."""
+    if invalid := gate.participants.find(_InvalidCalls):
+        invalid.checks.pop(tool, None)
 
 
 def note_valid_call(gate: WriteGate, tool: str, values: Mapping[str, object]) -> None:
     """Let a call correct the invalid ones that it matches."""
-    for each in gate.call_checks.copy():
-        if isinstance(each, InvalidCall):
+    if invalid := gate.participants.find(_InvalidCalls):
+        for each in invalid.list_waiting():
             each.note_valid_call(tool, values)

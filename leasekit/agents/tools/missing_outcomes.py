@@ -16,6 +16,7 @@ from leasekit.agents.tools.tool_steps import tool_steps_of
 from leasekit.errors import mark_final
 from leasekit.holds.effects.call_site import release_ended_call
 from leasekit.holds.effects.step_call import StepCall
+from leasekit.holds.participants import CheckList, Role
 from leasekit.records.events.exceptions import describe_exception
 
 NO_OUTCOME: Final = "step {!r} may have taken effect, but has no result, because it raised {}; {}"
@@ -24,6 +25,10 @@ RESOLVE: Final = (
     "a model has acted on that error, so a retry would only replay it; look for the step's key at "
     "the receiver and cancel the job, or allow the call with `leases resolve --again`"
 )
+
+
+class _MissingOutcomes(CheckList):
+    role = Role.MISSING_OUTCOME
 
 
 def require_outcome(call: StepCall, error: BaseException, *, is_replay: bool = False) -> None:
@@ -39,10 +44,10 @@ def require_outcome(call: StepCall, error: BaseException, *, is_replay: bool = F
         return mark_final(RuntimeError(message)) if is_replay else RuntimeError(message)
 
     missing.add(step)
-    call.gate.end_checks[key] = check
+    call.gate.participants.find_or_add(_MissingOutcomes).checks[key] = check
     for outer in call.list_ancestors():
         if outer.may_repeat:
-            outer.commit_checks[key] = check
+            outer.result_checks[key] = check
     call.site.require_after_end(call.step, call.list_possible_callers())
 
 

@@ -16,6 +16,7 @@ from leasekit.holds.effects import protocol
 from leasekit.holds.effects.step_call import StepCall
 from leasekit.holds.effects.steps import Steps, steps_of
 from leasekit.holds.gate import WriteGate
+from leasekit.holds.participants import Participant
 from leasekit.records.steps import stored_acts
 from leasekit.records.steps.stored_format import Arguments, Digests, TaskIds, are_parallel
 
@@ -52,7 +53,7 @@ class Use(NamedTuple):
         return any(not each.has_result and each not in each.calls.active for each in self.ancestors)
 
 
-class ToolSteps:
+class ToolSteps(Participant):
     """Any thread can use it. Call `Steps.load` before its methods.
 
     Attributes:
@@ -119,6 +120,10 @@ class ToolSteps:
         is_return = latest.follows(earlier) and use.follows(latest)
         return RETURN_TO_STEP if is_act and is_return else None
 
+    def check_end(self) -> None:
+        """Forget the uses, which can refer to the gate."""
+        self.uses.clear()
+
 
 def _describe_call(step: str, digests: Digests) -> object:
     return step.partition("(")[0], frozenset(digests.items())
@@ -129,5 +134,5 @@ def tool_steps_of(gate: WriteGate) -> ToolSteps:
     steps: ToolSteps | None = gate.states.get(ToolSteps)
     if steps is None:
         steps = gate.states.setdefault(ToolSteps, ToolSteps(steps_of(gate)))
-        gate.end_checks[steps] = steps.uses.clear  # they can refer to the gate
+        gate.participants.add(steps)
     return steps

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 lazy import annotationlib
 
 from leasekit.agents import langgraph_internals as internals
-from leasekit.agents.replay.holder import new_call_site
+from leasekit.agents.replay.holder import new_call_site, note_async_calls
 from leasekit.agents.tools import arguments, frameworks, invalid_calls
 from leasekit.agents.tools.async_proxy import AsyncProxy
 from leasekit.agents.tools.results import AnnotatedResultType
@@ -17,6 +17,7 @@ from leasekit.errors import NotPerformed
 from leasekit.holds.calls import ActiveCall, ticks
 from leasekit.holds.effects.functions import StepUse, UserFunction, check_options
 from leasekit.holds.gate import WriteGate
+from leasekit.holds.participants import Participant
 from leasekit.util.synchronous import run_synchronously
 from leases import suppress_errors
 
@@ -66,7 +67,6 @@ def make_tool(gate: WriteGate, options: ToolOptions, function: AnyFunction) -> A
     """Implement the decorator that `Held.tool` returns."""
     definition = _Definition(options, function)
     definition.reserve_name(gate)
-    gate.calls.has_async_tools |= definition.is_async
     tool = _Tool(gate, definition)
     return definition.wrap(lambda: tool)
 
@@ -79,9 +79,8 @@ def make_shared_tool(
 
     def find_tool() -> _Tool:
         gate = find_gate(definition.name)
-        gate.calls.has_async_tools |= definition.is_async
-        new = _Tool(gate, definition)
-        tool: _Tool = gate.calls.shared_tools.setdefault(definition, new)
+        shared = gate.participants.find_or_add(_SharedTools).by_definition
+        tool = shared.get(definition) or shared.setdefault(definition, _Tool(gate, definition))
         try:
             definition.reserve_name(gate)
         except ValueError as error:  # a framework would pass it to the model
@@ -170,6 +169,13 @@ class _Definition:
         return AsyncProxy(wrapper) if self.is_async else wrapper
 
 
+class _SharedTools(Participant):
+    """One holder's use of each tool of `leasekit.agents`. They refer to its gate until the end."""
+
+    def __init__(self) -> None:
+        self.by_definition: dict[_Definition, _Tool] = {}
+
+
 class _Tool:
     """One holder's use of a definition."""
 
@@ -179,12 +185,13 @@ class _Tool:
         self._options, self._name = definition.options, definition.name
         self._invalid_step = f"{self._name}(?)"  # is owed for a call that names no step
         self._unstarted: dict[int, Callable[[], object]] = {}  # by tick, what ends each watch
+        if definition.is_async:
+            note_async_calls(gate)
 
     def _bind(
         self, args: tuple[object, ...], kwargs: Mapping[str, object]
     ) -> inspect.BoundArguments:
         """A model can correct a missing argument, but the work must not succeed until it has."""
-        end_checks, check_key = self._gate.end_checks, ("invalid call", self._name)
         try:
             if self._options.key in kwargs:
                 raise TypeError(f"got an unexpected keyword argument {self._options.key!r}")
@@ -194,9 +201,9 @@ class _Tool:
             if ActiveCall(self._gate.calls).parent or internals.find_scratchpad(None):
                 self._require_correction(invalid, args, kwargs)
             else:
-                end_checks[check_key] = lambda: invalid
+                invalid_calls.require_valid_call(self._gate, self._name, invalid)
             raise invalid from None
-        end_checks.pop(check_key, None)
+        invalid_calls.note_bound_call(self._gate, self._name)
         bound.apply_defaults()
         return bound
 

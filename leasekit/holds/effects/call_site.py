@@ -32,19 +32,15 @@ from leasekit.backends.base import Session
 from leasekit.errors import GiveUp
 from leasekit.holds.calls import ORIGIN_ATTRIBUTE, ActiveCall, Phase, enclosing_calls
 from leasekit.holds.effects import protocol
+from leasekit.holds.effects.steps import caller_of
 from leasekit.holds.gate import WriteGate
+from leasekit.holds.participants import CheckList, Participant, Role
 from leasekit.records.events.exceptions import walk_exceptions
 from leasekit.records.jobs.operations import read_scope
 from leasekit.records.steps import store
-from leasekit.records.steps.model import Call, Caller
+from leasekit.records.steps.model import Call
 
 FindStep = Callable[[], str | None]  # returns None if the call is no longer needed
-
-
-def caller_of(gate: WriteGate) -> Caller:
-    """Return the attempt or the hold that uses `gate`."""
-    lease = gate.client.lease
-    return Caller(lease.resource, lease.owner, gate.client.initial_epoch, gate.kind == "job")
 
 
 class CallSite:
@@ -105,7 +101,7 @@ class CallSite:
             ended = _EndedSite(self._gate, self._is_task_recorded)
             ended._outer, ended._call = outer, self._call
             ended.require_decider(step)
-            ended.register(step)
+            self._gate.participants.find_or_add(_EndedSites).by_step[step] = ended
 
     def require_if_work_fails_with(self, error: Exception, step: str) -> None:
         """Work that fails with a call's exception needs that call."""
@@ -116,7 +112,7 @@ class CallSite:
                 self.require(lambda: step)
 
         if origin and (self._outer or self._is_task_recorded):
-            self._gate.failure_watchers.append(watch)
+            self._gate.participants.find_or_add(_FailedCalls).watchers.append(watch)
 
     def track(self, call: Call) -> Call:
         """Remember a call that is about to begin. Return it, marked if it is already owed."""
@@ -187,14 +183,15 @@ class CallSite:
             return unawaited_error(subject) if has_ended and find_unstarted_step() else None
 
         def stop() -> None:
-            for checks in self._gate.end_checks, *(each.commit_checks for each in self._outer):
+            for checks in end_checks, *(each.result_checks for each in self._outer):
                 checks.pop(self, None)
             self.release()
 
         calls = self._gate.calls
-        self._gate.end_checks[self] = check
+        end_checks = self._gate.participants.find_or_add(_UnawaitedCalls).checks
+        end_checks[self] = check
         for each in self._outer:
-            each.commit_checks[self] = check_late_result
+            each.result_checks[self] = check_late_result
         self.require(find_unstarted_step)
         return stop
 
@@ -216,16 +213,6 @@ class CallSite:
 class _EndedSite(CallSite):
     """The site of a call that has ended without the outcome that the work needs."""
 
-    def register(self, step: str) -> None:
-        """Let `list_skippable_sites` find the site until the work has ended."""
-        states = self._gate.states
-        states.setdefault(_EndedSite, {})[step] = self
-
-        def forget_sites() -> None:
-            states.pop(_EndedSite, None)  # they refer to the gate
-
-        self._gate.end_checks[_EndedSite] = forget_sites
-
     def lacks_provisional_step(self) -> bool:
         """Return whether a retry can skip the call, but its step is not yet owed."""
         return self._find_step is not None and self.is_recorded()
@@ -235,16 +222,44 @@ class _EndedSite(CallSite):
         self._store_owed_step(session)
 
 
+class _EndedSites(Participant):
+    """Lets `list_skippable_sites` find each `_EndedSite` until the work has ended."""
+
+    def __init__(self) -> None:
+        self.by_step: dict[str, _EndedSite] = {}
+
+
+class _UnawaitedCalls(CheckList):
+    role = Role.UNAWAITED_CALL
+
+
+class _FailedCalls(Participant):
+    """Shows the exception of the user's code to the sites of the calls that have failed."""
+
+    outlasts_work = True  # a stopping worker can end the work before its handler has ended
+
+    def __init__(self) -> None:
+        self.watchers: list[Callable[[BaseException], None]] = []
+
+    def note_exit(self, error: BaseException | None) -> None:
+        while self.watchers:
+            watch = self.watchers.pop()
+            if error is not None:
+                watch(error)
+
+
 def release_ended_call(gate: WriteGate, step: str) -> None:
     """Undo `CallSite.require_after_end`."""
-    if site := gate.states.get(_EndedSite, {}).pop(step, None):
+    ended = gate.participants.find(_EndedSites)
+    if ended and (site := ended.by_step.pop(step, None)):
         site.release()
 
 
 def list_skippable_sites(gate: WriteGate) -> list[CallSite]:
     """Return the sites to update before a result or a checkpoint lets a retry skip their calls."""
     sites = [each.site for each in gate.calls.list_running()]
-    sites += gate.states.get(_EndedSite, {}).copy().values()
+    if ended := gate.participants.find(_EndedSites):
+        sites += ended.by_step.copy().values()
     return [site for site in sites if site and site.lacks_provisional_step()]
 
 

@@ -16,8 +16,7 @@ from leasekit.backends.sqlite.own_lock import (
 )
 from leasekit.holds.calls import ActiveCall, ticks
 from leasekit.holds.effects import protocol
-from leasekit.holds.effects.call_site import caller_of
-from leasekit.holds.effects.steps import steps_of
+from leasekit.holds.effects.steps import caller_of, steps_of
 from leasekit.holds.gate import WriteGate
 from leasekit.records.jobs.operations import read_scope
 from leasekit.records.steps.model import Call

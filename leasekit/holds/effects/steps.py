@@ -13,6 +13,7 @@ from leasekit.holds.gate import WriteGate
 from leasekit.records import migrations
 from leasekit.records.jobs.operations import OperationScope
 from leasekit.records.steps import store
+from leasekit.records.steps.model import Caller
 from leasekit.records.steps.stored_acts import read_acts
 from leasekit.records.steps.stored_format import BoundStep
 
@@ -84,6 +85,12 @@ class Steps:
                 reader(self)
         self.acts.add(read_acts(session, name, self.earlier))
         self.is_loaded = True
+
+
+def caller_of(gate: WriteGate) -> Caller:
+    """Return the attempt or the hold that uses `gate`."""
+    lease = gate.client.lease
+    return Caller(lease.resource, lease.owner, gate.client.initial_epoch, gate.kind == "job")
 
 
 def steps_of(gate: WriteGate) -> Steps:

@@ -20,8 +20,8 @@ from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_pooled
 from leasekit.errors import mark_final
 from leasekit.holds.default_database import has_lease_of
-from leasekit.holds.effects.call_site import caller_of
 from leasekit.holds.effects.replay_rule import OPT_OUT
+from leasekit.holds.effects.steps import caller_of
 from leasekit.holds.gate import WriteGate
 from leasekit.queue.tasks.arguments import digest
 from leasekit.records.jobs.new_jobs import JobOptions, NewJob

@@ -5,10 +5,10 @@ import math
 import threading
 from collections.abc import Awaitable, Callable
 from contextvars import copy_context
-from functools import partial
 
-from leasekit.holds.calls import EndCheck
 from leasekit.holds.held import Held, gate_of
+from leasekit.holds.participants import Participant, Role, TransactionWatcher
+from leasekit.holds.stop import StopRecord
 from leasekit.queue.worker import exits, handlers
 from leasekit.queue.worker.attempt import Attempt
 from leasekit.queue.worker.executors import Endings
@@ -17,6 +17,24 @@ from leasekit.queue.worker.loop import Worker
 from leasekit.util.tasks import wait_despite_cancellation
 from leasekit.util.threads import start_with_signals_blocked
 from leases import suppress_errors
+
+
+class _HandlerTask(Participant):
+    """Notices a handler or a hook that has returned although its task was cancelled."""
+
+    role = Role.CANCELLED_HANDLER
+
+    def __init__(self, executor: AsyncExecutor, stop: StopRecord) -> None:
+        self._executor, self._stop = executor, stop
+        self._loop = asyncio.get_running_loop()
+
+    def check_end(self) -> Exception | None:
+        """Take the cancellation of all tasks for a shutdown, and fail a self-cancelled handler."""
+        if self._executor.was_cancelled():
+            self._stop.is_interrupted = True
+        task = asyncio.current_task(self._loop)  # its frames must not keep it, in a reference cycle
+        will_cancel = getattr(task, "_must_cancel", False)  # no public method predicts that
+        return RuntimeError("the handler has cancelled its own task") if will_cancel else None
 
 
 class AsyncExecutor:
@@ -82,13 +100,9 @@ class AsyncExecutor:
         elif task.cancel():
             attempt.interrupt()
 
-    def _check_task(self, attempt: Attempt) -> Exception | None:
-        """A handler or a hook can return although its task was cancelled, before `run` notices."""
-        if self._waiter.cancelled() and self._sentinel.cancelled():
-            attempt.stop.is_interrupted = True
-        task = asyncio.current_task(self._loop)  # its frames must not keep it, in a reference cycle
-        will_cancel = getattr(task, "_must_cancel", False)  # no public method predicts that
-        return RuntimeError("the handler has cancelled its own task") if will_cancel else None
+    def was_cancelled(self) -> bool:
+        """Return whether all the loop's tasks were cancelled, which `run` may not have noticed."""
+        return self._waiter.cancelled() and self._sentinel.cancelled()
 
     def _start_tasks(self, attempts: list[Attempt]) -> None:
         for attempt in attempts:
@@ -117,11 +131,11 @@ class AsyncExecutor:
 
     async def _run_attempt(self, attempt: Attempt) -> None:
         """End the attempt at once, because other tasks can delay a callback past the limit."""
-        check = partial(self._check_task, attempt)
-        gate_of(attempt.held).end_checks[self] = check  # before the hook ends
+        check = _HandlerTask(self, attempt.stop)
+        gate_of(attempt.held).participants.add(check)  # so that it runs before the hook ends
         self._end(attempt, await self._run_handler(attempt.held, check))
 
-    async def _run_handler(self, held: Held, check: EndCheck) -> HandlerExit:
+    async def _run_handler(self, held: Held, check: _HandlerTask) -> HandlerExit:
         """Await the handler; the counterpart of `handlers.run_handler`."""
         try:
             value = await self._function(held)
@@ -134,10 +148,9 @@ class AsyncExecutor:
         finally:
             gate = gate_of(held)
             gate.end()  # also if the handler never started
-            check()
-            while gate.rollbacks:
-                with suppress_errors(Exception):
-                    await gate.rollbacks.pop()()
+            check.check_end()
+            if transactions := gate.participants.find(TransactionWatcher):
+                await transactions.roll_back()
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         attempt = self._tasks.pop(task)

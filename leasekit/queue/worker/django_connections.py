@@ -17,6 +17,7 @@ lazy from asyncio import Task
 
 from leasekit.backends.base import LIBPQ_IN_ERROR, Backend
 from leasekit.holds.calls import enclosing_calls
+from leasekit.holds.participants import Participant, Role
 from leasekit.records.jobs.lock_waits import is_locked_file
 from leases import suppress_errors
 
@@ -94,43 +95,48 @@ def is_for_test(block: object) -> bool:
     return getattr(block, "_from_testcase", False)
 
 
-def watch_writes(wrapper: Any) -> Callable[[], Exception | None]:
-    """Return a check of whether the open `atomic` block will discard the writes that follow.
+class AtomicBlock(Participant):
+    """Checks whether an open `atomic` block will discard the writes that the handler makes in it.
 
     Django does that in silence after an error, and sets the same flag for `set_rollback`.
     An effect or a tool that writes in the block fails, unless the block belongs to a `TestCase`.
     """
-    depth, has_writes = len(wrapper.savepoint_ids), False
-    outer_calls = enclosing_calls.get()  # which run the worker itself
-    is_test = all(map(is_for_test, wrapper.atomic_blocks))
 
-    def execute(call: Callable[..., object], statement: object, *arguments: object) -> object:
-        nonlocal has_writes
-        result = call(statement, *arguments)
+    role = Role.BROKEN_ATOMIC_BLOCK
+
+    def __init__(self, wrapper: Any) -> None:
+        self._wrapper = wrapper
+        self._depth = len(wrapper.savepoint_ids)
+        self._has_writes = False
+        self._outer_calls = enclosing_calls.get()  # which run the worker itself
+        self._is_test = all(map(is_for_test, wrapper.atomic_blocks))
+        wrapper.execute_wrappers.append(self._execute)
+        wrapper.set_rollback = self._set_rollback
+
+    def _execute(self, call: Callable[..., object], statement: object, *args: object) -> object:
+        result = call(statement, *args)
         if not str(statement).lstrip("( \t\r\n").upper().startswith(NOT_WRITES):
-            has_writes = True
-            if not is_test and re.search(CHANGES_ROWS, str(statement)):
-                for each in {*enclosing_calls.get()} - {*outer_calls}:
+            self._has_writes = True
+            if not self._is_test and re.search(CHANGES_ROWS, str(statement)):
+                for each in {*enclosing_calls.get()} - {*self._outer_calls}:
                     each.refuse_uncommitted_writes()
         return result
 
-    def set_rollback(rollback: bool) -> None:
-        nonlocal has_writes
-        nested = wrapper.savepoint_ids[depth:]  # after an error, a block gets no savepoint
+    def _set_rollback(self, rollback: bool) -> None:
+        wrapper = self._wrapper
+        nested = wrapper.savepoint_ids[self._depth :]  # after an error, a block gets no savepoint
         if rollback and not any(savepoint or wrapper.needs_rollback for savepoint in nested):
-            has_writes = False
+            self._has_writes = False
         type(wrapper).set_rollback(wrapper, rollback)
 
-    def check() -> Exception | None:
-        wrapper.execute_wrappers.remove(execute)
+    def check_end(self) -> Exception | None:
+        """Stop watching, and return an error if the block has writes that it cannot commit."""
+        wrapper = self._wrapper
+        wrapper.execute_wrappers.remove(self._execute)
         del wrapper.set_rollback
         status = getattr(getattr(wrapper.connection, "info", None), "transaction_status", None)
         has_failed = wrapper.needs_rollback or status == LIBPQ_IN_ERROR
-        return RuntimeError(CANNOT_COMMIT) if has_writes and has_failed else None
-
-    wrapper.execute_wrappers.append(execute)
-    wrapper.set_rollback = set_rollback
-    return check
+        return RuntimeError(CANNOT_COMMIT) if self._has_writes and has_failed else None
 
 
 def explain_own_lock(error: Exception, backend: Backend) -> None:

@@ -1,12 +1,10 @@
 """Tell a queue attempt that it waits for a lock of the application, or has failed to get it."""
 
 import sqlite3
-import time
-from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from leasekit.records.events.exceptions import walk_exceptions
-from leases import result_code, scoped
+from leases import result_code
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 BLOCKED_FENCE_MARK: Final = "_leases_blocked_fence"
@@ -32,21 +30,3 @@ def find_blocked_fence(error: BaseException | None) -> BlockedFence | None:
 def is_locked_file(error: BaseException | None) -> bool:
     """Return whether SQLite has failed to get a lock that another connection has."""
     return result_code(error) == sqlite3.SQLITE_BUSY
-
-
-class Waits(list[float]):
-    """When each call began that a database may be holding up. Any thread can use it."""
-
-    @scoped
-    def waiting(self) -> Iterator[None]:
-        """Mark a block that only calls the database, or sleeps before it tries again."""
-        started = time.monotonic()
-        self.append(started)
-        try:
-            yield
-        finally:
-            self.remove(started)
-
-    def is_waiting(self) -> bool:
-        """Return whether any such block has lasted too long for a call that is not held up."""
-        return any(time.monotonic() - each >= MIN_WAIT_SECONDS for each in self.copy())
