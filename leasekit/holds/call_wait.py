@@ -42,11 +42,7 @@ def _polls(calls: Calls) -> Iterator[None]:
     while calls.list_running() and not calls.is_overdue(started):
         yield
     calls.advance(Phase.HALTED)
-    cancelled = []
-    for call in calls.list_running():
-        if (cancel := call.cancel) and call.loop and not call.loop.is_closed():
-            call.loop.call_soon_threadsafe(cancel)
-            cancelled.append(call)
+    cancelled = [call for call in calls.list_running() if call.cancel()]
     deadline = time.monotonic() + UNWIND_SECONDS
     while any(call in calls.active for call in cancelled) and time.monotonic() < deadline:
         yield

@@ -31,7 +31,7 @@ async def admit(gate: WriteGate, step: str, *, is_async: bool) -> None:
     is_held_back = not rule.allows_skipping and acts.is_new(call.step)
     missing = acts.list_missing() if is_held_back else []
     await rule.admit(call, MARK, may_wait=not (missing and missing[0].startswith(f"{SOURCE}(")))
-    call.mark_as_unplaced([*call.list_ancestors(), *call.list_hidden_ancestors()])
+    call.note_hidden_act([*call.list_ancestors(), *call.list_hidden_ancestors()])
 
 
 def _name_act(step: str) -> str:

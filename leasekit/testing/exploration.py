@@ -13,7 +13,7 @@ from leasekit.testing.tracing import MAX_VISITS
 
 # Imported on first use, which would be in every worker.
 WORKER_MODULES: Final = (
-    "leasekit.holds.effects.functions",
+    "leasekit.holds.effects.nested_call",
     "leasekit.agents.tools.wrapper",
     "leasekit.holds.files.publish",
     "leasekit.sql",

@@ -87,8 +87,8 @@ class CallsInFlightTest(EffectTestCase):
         self.fail_beside(write, concurrency=2)
 
     def test_intent_that_commits_after_a_decision_is_withdrawn(self):
-        def begin_and_decide(session, call, begin=store.begin):
-            intent = begin(session, call)
+        def begin_and_decide(session, call, rule=None, begin=store.begin):
+            intent = begin(session, call, rule)
             if call.step == "mail":
                 self.assertRaises(Retry, postpone)
             return intent

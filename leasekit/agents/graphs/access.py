@@ -34,7 +34,7 @@ class FencedAccess:
         self.saver = KnownSaver(saver)
         internals.require()
         for gate in filter(None, [self._work, *(each._gate for each in enclosing_work.get())]):
-            steps_of(gate).acts.reach_unplaced(ANY_SAVER)
+            steps_of(gate).acts.reach_hidden(ANY_SAVER)
         self._held = held
         self._is_sealed = False
 

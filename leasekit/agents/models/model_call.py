@@ -16,9 +16,12 @@ from leasekit.agents.models.failed_requests import failed_requests_of
 from leasekit.agents.models.matching import SelectedRequest
 from leasekit.agents.models.reactions import Conversations, Reaction, find_reaction
 from leasekit.agents.models.stored_replies import Reply
+from leasekit.agents.replay import stored_calls
+from leasekit.agents.replay.agent_call import check_graph, enter_turn, locate
 from leasekit.agents.replay.departures import changed_question_error, find_answered
-from leasekit.agents.replay.holder import locate, note_async_calls, replay_of
+from leasekit.agents.replay.holder import note_async_calls, replay_of
 from leasekit.agents.replay.recording import ComparedRequest, Failure, Slot
+from leasekit.agents.replay.stored_calls import CallDetails
 from leasekit.errors import CONFLICT_PREFIX, GiveUp
 from leasekit.holds.calls import ActiveCall, Phase, ticks
 from leasekit.holds.effects import protocol
@@ -91,11 +94,11 @@ class ModelCall(StepCall):
             self._rule = rule_of(self.gate)
             self._rule.has_begun = True
             await self.admit()
-            self._agent.check_graph(self, needs_position=True)
+            check_graph(self, None, needs_position=True)
             await self._steps.load(self)
             recording = self._recording
             self.request = request = self.selected.parse(recording.tool_names)
-            self._place = place = locate(self)
+            self._place = place = locate(self, None)
             self._previous_reply = self._agent.reply_order.latest.get(place.name, "")
             compared = {key: request.parts[key] for key in request.compared}
             slot, is_new = recording.take(place, request.outline, compared)
@@ -103,7 +106,7 @@ class ModelCall(StepCall):
             if recording.observed is not None:
                 parts = {request.compared[key]: value for key, value in compared.items()}
                 recording.observed[slot.step] = ComparedRequest(request.url, request.body, parts)
-            self._agent.enter_turn(self)
+            mark = enter_turn(self, None)
             self._steps.acts.note_task(place.task.as_saved(), place.task.ids)
             self._conversations.note_request(request, is_retry=is_retry)
             self._find_answered_failures()
@@ -117,10 +120,12 @@ class ModelCall(StepCall):
                 failures={},
                 tool_names={},
             )
-            self._call = (await self.new_call(repeat=True))._replace(request=self._stored)
+            self._call = await self.new_call(repeat=True)
+            self._details = CallDetails(mark=mark, request=self._stored)
 
-            if is_new and self.mark and (step := find_answered(recording, place)):
-                await protocol.run_fenced(self, self._call._replace(step=step), store.note_conflict)
+            if is_new and mark and (step := find_answered(recording, place)):
+                answered_call = self._call._replace(step=step)
+                await protocol.run_fenced(self, answered_call, stored_calls.note_conflict)
                 raise changed_question_error()
             if slot.reply and (reply := await self._replay(slot, slot.reply, compared)):
                 return reply
@@ -128,7 +133,10 @@ class ModelCall(StepCall):
                 return answered.refusal
             if failure := self._check_before_sending(is_new=is_new):
                 return failure
-            self._intent = await protocol.run_fenced(self, self._call, store.begin)
+            rule = partial(stored_calls.begin, details=self._details)
+            self._intent = await protocol.run_fenced(
+                self, self._call, partial(store.begin, rule=rule)
+            )
             return None
 
     def _check_before_sending(self, *, is_new: bool) -> Refusal | None:
@@ -183,7 +191,7 @@ class ModelCall(StepCall):
             return False
         if self._recording.is_accepted(reply, differences):
             return True
-        await protocol.run_fenced(self, self._call, store.note_conflict)
+        await protocol.run_fenced(self, self._call, stored_calls.note_conflict)
         raise _conflict_error([self.request.compared[key] for key in differences], later_step)
 
     async def record(
@@ -208,9 +216,14 @@ class ModelCall(StepCall):
             seconds=round(time.monotonic() - self._began_at, 2),
             waits_for="" if latest == self._previous_reply else latest,
         )
-        call = self._call._replace(request=request, tick=next(ticks))
+        call = self._call._replace(tick=next(ticks))
         with self._deciding():
-            commit = partial(store.record_reply, intent=self._intent, result=JobResult(packed))
+            commit = partial(
+                stored_calls.record_reply,
+                details=self._details._replace(request=request),
+                intent=self._intent,
+                result=JobResult(packed),
+            )
             await protocol.run_fenced(self, call, commit)
         bound = Binding({}, tick=call.tick, request=request)
         stored = BoundStep("done", call.caller.epoch, True, False, bound)

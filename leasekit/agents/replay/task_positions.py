@@ -28,12 +28,12 @@ from functools import partial
 from typing import Final
 
 from leasekit.agents.langgraph_internals import COUNTERS, Scratchpad, list_configs
+from leasekit.agents.replay import stored_calls
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.backends.shared_session import SharedSession
 from leasekit.errors import GiveUp
 from leasekit.holds.calls import ActiveCall, enclosing_calls, has_work_context
 from leasekit.holds.effects import protocol
-from leasekit.records.steps import store
 from leasekit.records.steps.model import Call
 from leasekit.records.steps.stored_format import UNKNOWN_POSITION, Arguments, Binding
 from leases import suppress_errors
@@ -64,12 +64,25 @@ class Positions:
                 self.taken[counter].setdefault((step, arguments), positions)
 
 
+class CallInTask(ActiveCall):
+    """A call that can run in a LangGraph task. `enter_task` sets its `task_step`."""
+
+    task_step: TaskStep | None = None
+
+
 class TaskStep:
     """One call of a step in one run of a task."""
 
-    def __init__(self, call: Call, task: str, positions: Positions, session: SharedSession) -> None:
+    def __init__(
+        self,
+        call: Call,
+        arguments: Arguments | None,
+        task: str,
+        positions: Positions,
+        session: SharedSession,
+    ) -> None:
         self.call, self.task = call, task
-        arguments = call.arguments or Arguments({}, {}, frozenset())
+        arguments = arguments or Arguments({}, {}, frozenset())
         self.taker: Taker = call.step, arguments.digest()
         self.counters: list[_Counter] = []  # in the order of COUNTERS
         self.was_called = False  # whether its function has run
@@ -105,7 +118,7 @@ class TaskStep:
         """If the worker dies in the function, `check` or `resolve` can settle the step."""
         if not self._unsaved:
             return
-        add = partial(store.add_positions, call=self.call, positions=self._unsaved)
+        add = partial(stored_calls.add_positions, call=self.call, positions=self._unsaved)
         if may_block:
             with suppress(*DATABASE_ERRORS):  # `save` tries again
                 self._session.call(add)
@@ -124,7 +137,7 @@ class TaskStep:
             for counter in self.counters if error is None and not self.check else ():
                 counter.adopt_strays(self)
         if self._unsaved:
-            add = partial(store.add_positions, call=self.call, positions=self._unsaved)
+            add = partial(stored_calls.add_positions, call=self.call, positions=self._unsaved)
             with suppress(*DATABASE_ERRORS):  # the outcome must also reach the backlog
                 await protocol.run_with_retries(driver, add, settle=add)
 
@@ -282,7 +295,7 @@ class _AnswerSource:
 def _find_caller(task: str) -> tuple[ActiveCall, TaskStep] | tuple[None, None]:
     """Return the innermost step of a task that encloses the running code."""
     for active in reversed(enclosing_calls.get()):
-        if (step := active.task_step) and step.task == task:
+        if isinstance(active, CallInTask) and (step := active.task_step) and step.task == task:
             return active, step
     return None, None
 
@@ -318,7 +331,7 @@ def _give_up(active: ActiveCall, askers: str) -> Exception:
 
 
 def enter_task(
-    active: ActiveCall, step: TaskStep, scratchpad: Scratchpad, positions: Positions
+    active: CallInTask, step: TaskStep, scratchpad: Scratchpad, positions: Positions
 ) -> None:
     """Wrap the parts of a scratchpad if necessary, and tell them about a call."""
     with _lock:

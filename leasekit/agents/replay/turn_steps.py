@@ -14,10 +14,10 @@ During a turn, each step therefore has a *mark* for each task that has called it
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from typing import Any, Final
 
 from leasekit.agents.langgraph_internals import Task
+from leasekit.agents.replay import stored_calls
 from leasekit.agents.replay.recording import Place
 from leasekit.backends.base import Session
 from leasekit.errors import GiveUp
@@ -26,9 +26,8 @@ from leasekit.holds.effects.step_call import StepCall
 from leasekit.holds.effects.steps import steps_of
 from leasekit.records.events.logger import warn_once
 from leasekit.records.migrations import convert_step
-from leasekit.records.steps import store, transitions
-from leasekit.records.steps.compare_and_swap import to_parameters
-from leasekit.records.steps.model import Caller, Effect
+from leasekit.records.steps import store
+from leasekit.records.steps.model import Caller, Effect, to_parameters
 from leasekit.records.steps.stored_format import (
     INHERITED_EPOCH,
     INHERITED_PREFIX,
@@ -174,8 +173,7 @@ class TurnSteps:
                 name = f"{INHERITED_PREFIX}{effect.key[:SHORT_DIGEST_LENGTH]}: {step}"
                 self._copies[step][name] = effect.binding.marks
                 self._places[name] = effect.binding.place
-            transition = partial(transitions.inherit, caller=caller, effect=effect)
-            store.update_step(session, caller.name, name, transition, caller, has_event=False)
+            stored_calls.inherit(session, caller, name, effect)
 
 
 def _name_act(step: str, act: Act) -> str:

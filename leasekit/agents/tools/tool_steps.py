@@ -11,6 +11,7 @@ the second mailbox, and leave the switch off.
 from functools import cached_property, partial
 from typing import Final, NamedTuple
 
+from leasekit.agents.replay.agent_call import AgentCall
 from leasekit.holds.calls import ActiveCall
 from leasekit.holds.effects import protocol
 from leasekit.holds.effects.step_call import StepCall
@@ -59,12 +60,14 @@ class ToolSteps(Participant):
     Attributes:
         tools: The code of each tool, by its name.
         call_ticks: By step, when a tool last called it.
+        started: The steps whose function this holder has called, unless that has refused.
         missing_outcomes: The steps that keep the work from succeeding; see that module.
     """
 
     def __init__(self, steps: Steps) -> None:
         self.tools: dict[str, object] = {}
         self.call_ticks: dict[str, int] = {}
+        self.started: set[str] = set()
         self.missing_outcomes: set[str] = set()
         self.uses: dict[str, Use] = {}  # the latest of each step
         self._steps = steps
@@ -79,7 +82,7 @@ class ToolSteps(Participant):
 
     def has_started(self, step: str) -> bool:
         """Return whether a step is known to be running or to have run, in any attempt."""
-        return step in self._steps.started or self.is_done(step)
+        return step in self.started or self.is_done(step)
 
     async def require_unmarked(self, call: StepCall) -> None:
         """Require the unmarked steps of a tool with `key`, which their rows do not show as acts."""
@@ -106,7 +109,7 @@ class ToolSteps(Participant):
             if each.state != "cleared" and each.binding.digests
         }
 
-    def note_result(self, call: StepCall, use: Use, *, is_act: bool) -> str | None:
+    def note_result(self, call: AgentCall, use: Use) -> str | None:
         """Return why a call may have been meant to act, although another has used its step."""
         earlier, latest = self.uses.get(call.step), self.uses.get(self._latest.get(call.source, ""))
         self.uses[call.step], self._latest[call.source] = use, call.step
@@ -118,7 +121,7 @@ class ToolSteps(Participant):
         if earlier.owner is not use.owner and earlier.owner != use.owner:
             return OTHER_OBJECT
         is_return = latest.follows(earlier) and use.follows(latest)
-        return RETURN_TO_STEP if is_act and is_return else None
+        return RETURN_TO_STEP if call.is_act and is_return else None
 
     def check_end(self) -> None:
         """Forget the uses, which can refer to the gate."""

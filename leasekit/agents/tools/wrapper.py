@@ -11,7 +11,7 @@ from leasekit.agents.replay.holder import new_call_site, note_async_calls
 from leasekit.agents.tools import arguments, frameworks, invalid_calls
 from leasekit.agents.tools.async_proxy import AsyncProxy
 from leasekit.agents.tools.results import AnnotatedResultType
-from leasekit.agents.tools.tool_call import ToolCall
+from leasekit.agents.tools.tool_call import ToolCall, ToolUse
 from leasekit.agents.tools.tool_steps import tool_steps_of
 from leasekit.errors import NotPerformed
 from leasekit.holds.calls import ActiveCall, ticks
@@ -297,16 +297,8 @@ class _Tool:
             with_key.arguments.update({**bound.arguments, options.key: key})
             return definition.function(*with_key.args, **with_key.kwargs)
 
-        use = StepUse(
-            step,
-            call_function,
-            options.check,
-            options.repeat,
-            definition.is_async,
-            digests,
-            options.refusals,
-            result_type,
-            has_key=options.key is not None,
-        )
+        use = StepUse(step, call_function, options.check, options.repeat, definition.is_async)
+        tool = ToolUse(digests, options.refusals, result_type, has_key=options.key is not None)
         passed = bound.arguments.get("self") if "self" in options.ignore else None
-        return ToolCall(self._gate, self._name, use, getattr(definition.method, "__self__", passed))
+        owner = getattr(definition.method, "__self__", passed)
+        return ToolCall(self._gate, self._name, use, tool, owner)

@@ -52,7 +52,7 @@ class CallSite:
         has_decided: Whether the call has decided the work.
     """
 
-    def __init__(self, gate: WriteGate, is_task_recorded: Callable[[], bool] | None) -> None:
+    def __init__(self, gate: WriteGate, is_task_recorded: Callable[[], bool] | None = None) -> None:
         self._gate = gate
         self._outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
         self._is_task_recorded = is_task_recorded
@@ -71,7 +71,8 @@ class CallSite:
             return False
         if self.has_decided or not self._outer or self._outer[-1].has_result:
             return True
-        return not self._outer[-1].site._can_be_skipped()
+        outer_site = self._outer[-1].site
+        return outer_site is None or not outer_site._can_be_skipped()
 
     def _can_be_skipped(self) -> bool:
         if not self._was_recorded:  # `discard_result` can hide that later

@@ -11,7 +11,7 @@ from typing import Protocol
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, RetryPolicy, is_transient
-from leasekit.errors import EffectResultUnavailable, EffectUnknown, ToolConflict
+from leasekit.errors import EffectResultUnavailable, EffectUnknown
 from leasekit.holds.backlog import Backlog
 from leasekit.records import schema
 from leasekit.records.events.recorder import report_rejection
@@ -39,19 +39,12 @@ class CannotCall(Exception):
     """The step needs a call of a function that cannot take the key. No intent was stored."""
 
 
-class RefusedBefore(Exception):
-    """An equal call has failed before, and other arguments or a model's reply have followed."""
-
-    def __init__(self, refusal: Refusal, *, had_no_effect: bool = True) -> None:
-        self.refusal, self.had_no_effect = refusal, had_no_effect
-
-
 class Driver(Protocol):
     """Reaches the lease database for one caller."""
 
     name: str  # of the job or hold
     backlog: Backlog
-    has_unplaced_acts: bool  # for the `Binding` of the function that it has run
+    has_hidden_acts: bool  # as in `Call`; the function sets it while it runs
 
     async def run[Result](self, operation: Callable[[Session], Result]) -> Result:
         """Call `operation` with a session. Operations end in the order in which they start."""
@@ -66,9 +59,11 @@ class Driver(Protocol):
         """Return whether to stop waiting for an unavailable database."""
 
 
-def new_call(caller: Caller, scope: OperationScope, step: str, *, repeat: bool) -> Call:
+def new_call(
+    caller: Caller, scope: OperationScope, step: str, *, repeat: bool, tick: int = 0
+) -> Call:
     """Return the argument of `perform`."""
-    return Call(caller, step, scope.operation_id(step), schema.random_id(), repeat)
+    return Call(caller, step, scope.operation_id(step), schema.random_id(), repeat, tick)
 
 
 def reused_step_error(step: str) -> ValueError:
@@ -79,46 +74,62 @@ def reused_step_error(step: str) -> ValueError:
 
 
 async def perform(
-    driver: Driver, call: Call, function: Function, check: Check | None, *, can_call: bool = True
+    driver: Driver,
+    call: Call,
+    function: Function,
+    check: Check | None,
+    *,
+    can_call: bool = True,
+    commit: Callable[[Call], Awaitable[Effect]] | None = None,
 ) -> Effect:
     """Return the step's row once it is done.
 
-    Call `function` only after committing this call's own intent. Without `can_call`, raise
-    CannotCall instead of committing one.
+    Without `can_call`, raise CannotCall instead of committing an intent. `commit` takes the place
+    of `commit_intent`.
     """
+    # 1. Look for an earlier result. Step 2 would find it too, but takes locks. The first holder of
+    # a name rarely has one, so it saves this read.
     effect = None
-    # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
     if check or call.caller.epoch > 1 or not can_call:
         effect = await run_fenced(driver, call, store.find)
     if effect and effect.has_open_call() and check and (confirmed := await check(effect)):
         effect = await _record(driver, call, effect, confirmed)
-    if effect and effect.state == "done" and not effect.has_conflict(call):  # `begin` notes one
-        return _check_arguments(call, effect)
+    if effect and effect.state == "done":
+        return effect
     is_unknown = effect is not None and effect.has_open_call() and not call.may_repeat
-    if not (can_call or is_unknown):  # `begin` reports an unknown outcome
+    if not (can_call or is_unknown):  # step 2 reports an unknown outcome
         raise CannotCall
 
-    withdraw = partial(store.withdraw, call=call)
-    effect = await run_fenced(driver, call, store.begin, settle=withdraw)
+    # 2. Commit the intent. If the row then shows another call's intent, that call may have acted.
+    effect = await (commit(call) if commit else commit_intent(driver, call))
     if effect.state == "done":
-        return _check_arguments(call, effect)
+        return effect
     if not effect.is_open_intent_of(call):
-        _check_arguments(call, effect)
         name = call.caller.name
         raise EffectUnknown(name, call.step, effect.key, effect.attempt, effect.result_error)
 
+    # 3. Make the call. A crash, or any exception except Withdrawn, leaves the intent open.
     try:
         result = await function(effect.key)
     except Withdrawn as withdrawn:
-        call = call._replace(
-            act=withdrawn.act or call.act, has_unplaced_acts=driver.has_unplaced_acts
-        )
+        call = call._replace(act=withdrawn.act or call.act, has_hidden_acts=driver.has_hidden_acts)
         withdraw = partial(store.withdraw, call=call, refusal=withdrawn.refusal)
         await run_with_retries(driver, withdraw, settle=withdraw)
         raise
-    if driver.has_unplaced_acts:
-        call = call._replace(has_unplaced_acts=True)
-    return _check_arguments(call, await _record(driver, call, effect, result))
+
+    # 4. Record the result.
+    if driver.has_hidden_acts:
+        call = call._replace(has_hidden_acts=True)
+    return await _record(driver, call, effect, result)
+
+
+async def commit_intent(driver: Driver, call: Call, rule: store.BeginRule | None = None) -> Effect:
+    """Try to commit the call's intent, and return the step's row. `rule` is for `store.begin`.
+
+    If the commit's reply is lost and the caller gives up, the intent is withdrawn later.
+    """
+    begin = partial(store.begin, rule=rule) if rule else store.begin
+    return await run_fenced(driver, call, begin, settle=partial(store.withdraw, call=call))
 
 
 async def note_failure(driver: Driver, call: Call, error: str) -> None:
@@ -152,17 +163,6 @@ async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult)
     """Record a result, and return the row with the one that stands."""
     record = partial(store.record, call=call, intent=intent, result=result)
     return await run_with_retries(driver, record, settle=record)
-
-
-def _check_arguments(call: Call, effect: Effect) -> Effect:
-    """Raise an exception if other arguments than those of a tool's call have bound the step."""
-    if refusal := effect.find_refusal(call):
-        raise RefusedBefore(refusal)
-    if effect.has_conflict(call):
-        name, is_done = call.caller.name, effect.state == "done"
-        differences = effect.list_differences(call)
-        raise ToolConflict(name, call.step, effect.key, effect.attempt, differences, is_done)
-    return effect
 
 
 def check_has_result(name: str, step: str, effect: Effect) -> None:

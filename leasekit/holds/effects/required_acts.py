@@ -114,11 +114,11 @@ class RequiredActs:
             inside = [act for act in inside if self._order(act) < latest.order()]
         if not refused:
             self._replayed.add(digest(strip_prefix(step)))
-        if latest and latest.may_have_unplaced_acts():
-            self.reach_unplaced(ANY_STEP)
+        if latest and latest.may_have_hidden_acts():
+            self.reach_hidden(ANY_STEP)
         return self.reach(inside)
 
-    def reach_unplaced(self, outer: str) -> None:
+    def reach_hidden(self, outer: str) -> None:
         """Let a replayed step (ANY_STEP) or a fenced saver (ANY_SAVER) stand for those acts."""
         with self._lock:
             self._replayed.add(outer)
@@ -170,8 +170,8 @@ class RequiredActs:
     def list_possibly_inside(self, step: str) -> list[str]:
         """Return the acts that a step's function can have called, at any depth."""
         stored = self._earlier.get(step)
-        has_unplaced = stored is not None and stored.may_have_unplaced_acts()
-        return [*self._list_inside(step), *(self._inside.get(ANY_STEP, ()) if has_unplaced else ())]
+        has_hidden = stored is not None and stored.may_have_hidden_acts()
+        return [*self._list_inside(step), *(self._inside.get(ANY_STEP, ()) if has_hidden else ())]
 
     def _list_inside(self, step: str) -> list[str]:
         return self._inside.get(digest(strip_prefix(step)), []) if self._inside else []

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any, Final
+from typing import Final
 lazy import asyncio
 
 from leasekit.backends.base import Session
@@ -20,7 +20,7 @@ from leasekit.holds.effects.steps import caller_of, steps_of
 from leasekit.holds.gate import WriteGate
 from leasekit.records.jobs.operations import read_scope
 from leasekit.records.steps.model import Call
-from leasekit.records.steps.stored_format import Arguments, digest
+from leasekit.records.steps.stored_format import digest
 from leases import LeaseLost
 
 OWN_LOCK_SECONDS: Final = 30.0
@@ -32,15 +32,11 @@ class StepCall(ActiveCall):
     Attributes:
         gate: The holder.
         step: The name of its step, or the empty string if it serves only as a driver.
-        identity: Tells it from the work's other calls, in the same way in every attempt.
-        function: The user's function, if it has one, until it has ended.
-        mark: Its task in a turn. `AgentHooks.choose_step` sets it.
-        place: What encloses it in an agent's work. `AgentHooks.add_place` sets it.
-        has_refused: Whether its function has said that it did nothing.
-        has_unplaced_acts: Whether its outcome must store that field of `Binding`.
+        has_refused: Whether its function has raised an exception that means that it did nothing.
+        has_hidden_acts: Whether `note_hidden_act` has named it. Its outcome stores that.
     """
 
-    has_refused = has_unplaced_acts = False
+    has_refused = has_hidden_acts = False
     _blocked_since: float | None = None  # by a fenced transaction of the same work
 
     def __init__(
@@ -48,10 +44,7 @@ class StepCall(ActiveCall):
     ) -> None:
         super().__init__(gate.calls, source, may_repeat=may_repeat)
         self.name, self.backlog = gate.client.lease.resource, gate.backlog
-        self.step = self.identity = step
-        self.function: object = None
-        self.mark = ""
-        self.place: Any = None
+        self.step = step
         self.gate, self._steps, self._is_async = gate, steps_of(gate), is_async
 
     async def admit(self) -> None:
@@ -63,23 +56,23 @@ class StepCall(ActiveCall):
             await self.gate.report_rejection("effect_rejected", detail, is_async=self._is_async)
             raise
 
-    async def new_call(self, *, repeat: bool, arguments: Arguments | None = None) -> Call:
+    async def new_call(self, *, repeat: bool) -> Call:
         """Return the argument of the step's transitions."""
         steps = self._steps
         if steps.scope is None:
             steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
-        call = protocol.new_call(caller_of(self.gate), steps.scope, self.step, repeat=repeat)
-        return call._replace(arguments=arguments, tick=next(ticks), mark=self.mark)
+        caller, tick = caller_of(self.gate), next(ticks)
+        return protocol.new_call(caller, steps.scope, self.step, repeat=repeat, tick=tick)
 
     def list_enclosing_steps(self) -> list[str]:
         """Return the digests of the steps around the call, innermost first."""
         return [digest(each.step) for each in self.list_ancestors() if isinstance(each, StepCall)]
 
-    def mark_as_unplaced(self, outers: Iterable[ActiveCall]) -> None:
+    def note_hidden_act(self, outers: Iterable[ActiveCall]) -> None:
         """Let a later replay of any of some calls stand for the acts that ANY_STEP encloses."""
         for outer in outers:
             if isinstance(outer, StepCall):
-                outer.has_unplaced_acts = True
+                outer.has_hidden_acts = True
 
     # ---- The methods of `Driver`
 

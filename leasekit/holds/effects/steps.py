@@ -24,7 +24,6 @@ class Steps:
     Attributes:
         scope: Gives each step its key. None until the first one needs it.
         used: The call that is using each step, or None if `Held.effect` has used the step up.
-        started: The steps whose function this holder has called, unless that has refused.
         act_ticks: When the work has reached each act, unless that was refused.
         stored: All steps, as they were last read. Call `load` first, as for the next two.
         earlier: Those of the earlier attempts, as they were first read.
@@ -37,7 +36,6 @@ class Steps:
     def __init__(self, epoch: int) -> None:
         self.scope: OperationScope | None = None
         self.used: dict[str, ActiveCall | None] = {}
-        self.started: set[str] = set()
         self.act_ticks: set[int] = set()
         self.stored: dict[str, BoundStep] = {}
         self.earlier: dict[str, BoundStep] = {}

@@ -5,12 +5,12 @@ then locks and compares the stored rows, and saves the result. It decides nothin
 difference, the caller reads the rows and applies the transition again.
 """
 
-from leasekit.backends.base import Parameters, Session
+from leasekit.backends.base import Session
 from leasekit.records.events.model import NewEvent
 from leasekit.records.jobs.outcomes import NO_REASON
 from leasekit.records.jobs.transitions import AttemptState, JobRecord
-from leasekit.records.steps import sql, stored_format
-from leasekit.records.steps.model import Caller, Effect, StepRecord
+from leasekit.records.steps import sql
+from leasekit.records.steps.model import Caller, Effect, StepRecord, to_parameters
 from leases import LARGEST, LeaseRow, SinkRow
 
 
@@ -46,12 +46,3 @@ def swap_step(
         **(to_parameters(old, "old_") if old else {}),
     }
     return session.try_write(sql.REPLACE_STEP if old else sql.INSERT_STEP, parameters)
-
-
-def to_parameters(effect: Effect, prefix: str = "") -> Parameters:
-    """Return the columns of a step's row."""
-    fields = effect._asdict()
-    fields["binding"] = effect.binding and stored_format.encode(effect.binding)
-    for flag in "may_repeat", "was_reported", "was_resolved":
-        fields[flag] = int(fields[flag])
-    return {prefix + name: each for name, each in fields.items()} if prefix else fields

@@ -2,18 +2,17 @@
 
 from typing import Final, Literal, NamedTuple
 
+from leasekit.backends.base import Parameters
 from leasekit.records.events.model import NewEvent, StepKind
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.records.jobs.transitions import JobRecord
 from leasekit.records.steps.stored_format import (
     UNKNOWN_BINDING,
     Act,
-    Arguments,
     Binding,
     BoundStep,
-    ModelRequest,
     Omitted,
-    Refusal,
+    encode,
 )
 from leases import LeaseRow, SinkRow
 
@@ -45,15 +44,10 @@ class Call(NamedTuple):
     key: str
     id: str  # random; identifies the intent that this call commits
     may_repeat: bool
-    arguments: Arguments | None = None  # of a tool
-    is_owed: bool = False  # whether its intent is provisionally owed from the start
-    tick: int = 0  # orders one epoch's intents and replies
-    identity: str = ""  # tells a tool's call from equal ones
-    place: str = ""  # a digest of the call and the LangGraph task that enclose it
-    mark: str = ""  # see `turn_steps`
-    request: ModelRequest | None = None  # of a model's call
-    act: Act | None = None  # if later attempts must reach it
-    has_unplaced_acts: bool = False  # as in `Binding`; it is known once the function has ended
+    tick: int = 0  # orders the intents of one epoch
+    act: Act | None = None  # the mark of the replay rule, if later attempts must reach the step
+    has_hidden_acts: bool = False  # see `Binding.has_unplaced_acts`; known once the call has ended
+    is_owed: bool = False  # whether the intent is provisionally owed from the start
 
 
 class TypedResult(JobResult):
@@ -79,23 +73,6 @@ class Effect(NamedTuple):
     result: str | None = None
     binding: Binding | None = None  # of a tool
 
-    def list_differences(self, call: Call) -> list[str]:
-        """Return the parameters in which a tool's call differs from that of the latest intent."""
-        if call.arguments is None:
-            return []
-        return (self.binding or UNKNOWN_BINDING).list_differences(call.arguments)
-
-    def find_refusal(self, call: Call) -> Refusal | None:
-        """Return how a call like this one was refused, if other arguments have bound the step."""
-        if self.binding and call.arguments and self.list_differences(call):
-            return self.binding.find_refusal(call.arguments)
-        return None
-
-    def has_conflict(self, call: Call) -> bool:
-        """Return whether neither the step's outcome nor a refusal applies to `call`."""
-        is_accepted = self.binding is not None and self.binding.accepts_any
-        return bool(self.list_differences(call)) and not (is_accepted or self.find_refusal(call))
-
     @property
     def act(self) -> Act | None:
         """The mark of the replay rule."""
@@ -105,7 +82,7 @@ class Effect(NamedTuple):
         """Return the row with another such mark."""
         return self._replace(binding=binding_of(self)._replace(act=act))
 
-    def with_unplaced_acts(self) -> Effect:
+    def with_hidden_acts(self) -> Effect:
         """Return the row with that field of its binding set."""
         binding = self.binding and self.binding._replace(has_unplaced_acts=True)
         return self._replace(binding=binding)
@@ -174,6 +151,15 @@ class StepRecord(NamedTuple):
     sink: SinkRow
     job: JobRecord | None  # None if the name is not a job
     has_other_intent: bool  # whether another step's open call keeps the name from finishing
+
+
+def to_parameters(effect: Effect, prefix: str = "") -> Parameters:
+    """Return the columns of a step's row, as the parameters of a statement."""
+    fields = effect._asdict()
+    fields["binding"] = effect.binding and encode(effect.binding)
+    for flag in "may_repeat", "was_reported", "was_resolved":
+        fields[flag] = int(fields[flag])
+    return {prefix + name: each for name, each in fields.items()} if prefix else fields
 
 
 def binding_of(effect: Effect | None) -> Binding:

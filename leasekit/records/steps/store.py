@@ -3,7 +3,7 @@
 Every function here can be repeated after an error.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
@@ -16,8 +16,8 @@ from leasekit.records.jobs.outcomes import JobResult
 from leasekit.records.jobs.rows import Changes, Precondition, parse_job, transact
 from leasekit.records.steps import resolutions, stored_format, transitions
 from leasekit.records.steps import sql as step_sql
-from leasekit.records.steps.compare_and_swap import expect_step, swap_step, to_parameters
-from leasekit.records.steps.model import Call, Caller, Effect, StepRecord
+from leasekit.records.steps.compare_and_swap import expect_step, swap_step
+from leasekit.records.steps.model import Call, Caller, Effect, StepRecord, to_parameters
 from leasekit.records.steps.step_order import StepOrder
 from leasekit.records.steps.stored_format import UNKNOWN_BINDING, Act, BoundStep, Refusal, digest
 from leasekit.util.text import storable_text
@@ -26,6 +26,7 @@ from leases import check_name, raise_if_interrupt
 MAX_STEP_BYTES: Final = 1024  # in UTF-8; PostgreSQL indexes it together with the name
 
 StepTransition = Callable[[StepRecord, int], StepRecord]  # takes the step and the current time
+BeginRule = Callable[..., StepRecord]  # also takes `call`
 
 
 def check_step_name(step: str) -> None:
@@ -42,34 +43,25 @@ def find(session: Session, call: Call) -> Effect | None:
     return stored.effect
 
 
-def begin(session: Session, call: Call) -> Effect:
-    """Try to commit the intent of a call, and return the step's row."""
-    transition = partial(transitions.begin, call=call)
-    return cast(Effect, _update_expected(session, call, None, transition))
+def begin(session: Session, call: Call, rule: BeginRule | None = None) -> Effect:
+    """Try to commit the intent of a call, and return the step's row.
+
+    `rule` is a transition that wraps `transitions.begin`.
+    """
+    transition = partial(rule or transitions.begin, call=call)
+    return cast(Effect, update_expected(session, call, None, transition))
 
 
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Try to record the result of an intent, and return a row with the result that stands."""
     own = intent._replace(may_repeat=call.may_repeat) if intent.call_id == call.id else intent
-    if call.has_unplaced_acts or intent.call_id != call.id:  # `check` has not seen the function
-        own = own.with_unplaced_acts()
+    if call.has_hidden_acts or intent.call_id != call.id:  # `check` has not seen the function
+        own = own.with_hidden_acts()
     transition = partial(transitions.record, intent=own, result=result)
-    effect = _update_expected(session, call, intent, transition)
+    effect = update_expected(session, call, intent, transition)
     if effect and (effect.key, effect.state) == (intent.key, "done"):
         return effect
     return own.with_result(result)  # the job was forgotten during the call
-
-
-def record_reply(session: Session, call: Call, intent: Effect, result: JobResult) -> None:
-    """Record a model's reply. Raise LeaseLost for a stale caller."""
-    transition = partial(transitions.record_reply, call=call, result=result)
-    _update_expected(session, call, intent, transition)
-
-
-def note_conflict(session: Session, call: Call) -> None:
-    """Store that a call could not replay its step. Raise LeaseLost for a stale caller."""
-    transition = partial(transitions.note_conflict, call=call)
-    update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
 def note_departure(session: Session, caller: Caller, skipped: Sequence[str], last: Act) -> None:
@@ -120,12 +112,6 @@ def waive(session: Session, call: Call) -> None:
     """Try to undo `owe_provisionally`."""
     transition = partial(transitions.waive, call=call)
     update_step(session, call.caller.name, call.step, transition, call.caller, has_event=False)
-
-
-def add_positions(session: Session, call: Call, positions: Mapping[str, list[int]]) -> None:
-    """Store the positions that a call has taken in a LangGraph task."""
-    transition = partial(transitions.add_positions, key=call.key, positions=positions)
-    update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
 def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
@@ -207,7 +193,7 @@ def read_step(session: Session, name: str, step: str) -> StepRecord:
     return parse_step(name, row)
 
 
-def _update_expected(
+def update_expected(
     session: Session, call: Call, expected: Effect | None, transition: StepTransition
 ) -> Effect | None:
     """Like `update_step`, but without a read if the step's row is the expected one."""

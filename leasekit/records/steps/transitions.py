@@ -27,14 +27,12 @@ call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
-from collections.abc import Mapping
-
 from leasekit.records.jobs import transitions as job_transitions
 from leasekit.records.jobs.outcomes import JobResult
 from leasekit.records.jobs.transitions import OpenIntent, Transition
 from leasekit.records.leases.rules import loss_error
 from leasekit.records.steps.model import OWED_ERROR, Call, Caller, Effect, StepRecord, binding_of
-from leasekit.records.steps.stored_format import UNKNOWN_BINDING, Act, Binding, Refusal
+from leasekit.records.steps.stored_format import Act, Binding, Refusal
 from leases import Lease
 
 
@@ -61,37 +59,23 @@ def check_is_current(stored: StepRecord, caller: Caller) -> None:
 
 
 def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
-    """Record the intent of `call`, unless the step is done or has an intent that forbids it."""
+    """Record the intent of `call`, unless the step is done or an earlier call may have acted."""
     effect = stored.effect
     if effect and effect.is_open_intent_of(call):  # the reply to an earlier commit was lost
         return stored
     check_is_current(stored, call.caller)
-    if effect and (effect.lacks_call() or call.request):
-        effect = effect._replace(state="cleared")
-    if effect and effect.state in ("open", "done") and effect.has_conflict(call):
-        return note_conflict(stored, now, call=call)
     if effect and effect.state == "done":
         return stored
     intent = _new_intent(effect, call)
-    if effect and effect.state == "open":
-        if effect.list_differences(call):
-            return stored
+    if effect and effect.has_open_call():
         if not call.may_repeat:
-            # The holder that made the call does not count, so that its job gets another attempt.
+            # A job becomes unknown once a later attempt has met the intent. The attempt that made
+            # the call does not count, so that the job gets another one, whose `check` can help.
             was_reported = effect.epoch != call.caller.epoch
             refused = effect._replace(may_repeat=False, was_reported=was_reported)
             return stored._replace(effect=refused)
         intent = intent._replace(first_open_attempt=effect.first_open_attempt)
     return stored._replace(effect=intent.as_owed(is_provisional=True) if call.is_owed else intent)
-
-
-def note_conflict(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
-    """Let `status` show that the caller could not replay the step."""
-    check_is_current(stored, call.caller)
-    if stored.effect is None:
-        return stored
-    noted = binding_of(stored.effect)._replace(conflict_epoch=call.caller.epoch)
-    return stored._replace(effect=stored.effect._replace(binding=noted))
 
 
 def note_departure(stored: StepRecord, now: int, *, caller: Caller, act: Act) -> StepRecord:
@@ -139,26 +123,20 @@ def _new_intent(effect: Effect | None, call: Call) -> Effect:
         was_resolved=effect.was_resolved if effect else False,
         epoch=call.caller.epoch,
         call_id=call.id,
-        binding=_bind(effect, call),
+        binding=bind(effect, call) if call.tick or binding_of(effect).positions else None,
     )
 
 
-def _bind(effect: Effect | None, call: Call) -> Binding | None:
+def bind(effect: Effect | None, call: Call) -> Binding:
+    """Return the binding of a new intent, with what must outlast the step's earlier intents."""
     earlier = binding_of(effect)
-    if call.arguments is not None:
-        bound = earlier.with_intent(call.arguments)
-    elif earlier.positions or call.tick:
-        bound = Binding({}, positions=earlier.positions, request=call.request)
-    else:
-        return None
-    bound = bound._replace(
+    return Binding(
+        {},
+        positions=earlier.positions,
         tick=call.tick,
-        identity=call.identity,
-        place=call.place,
         retry_epoch=earlier.retry_epoch,
         act=call.act,
     )
-    return bound._replace(marks=[call.mark]) if call.mark else bound
 
 
 def record(stored: StepRecord, now: int, *, intent: Effect, result: JobResult) -> StepRecord:
@@ -172,35 +150,12 @@ def record(stored: StepRecord, now: int, *, intent: Effect, result: JobResult) -
         bound = effect.binding._replace(digests=binding.digests, details=binding.details)
         effect = effect._replace(binding=bound)
     if binding and binding.has_unplaced_acts:
-        effect = effect.with_unplaced_acts()
+        effect = effect.with_hidden_acts()
     new = stored._replace(effect=effect.with_result(result))
     is_unknown = stored.job is not None and stored.job.state == "unknown"
     if is_unknown or (effect.was_reported and effect.state == "open"):
         return update_job(new, now, job_transitions.resume)
     return new
-
-
-def record_reply(stored: StepRecord, now: int, *, call: Call, result: JobResult) -> StepRecord:
-    """Record a model's reply. Raise LeaseLost if a successor can have asked for another."""
-    effect = stored.effect
-    if effect and effect.state == "done" and effect.call_id == call.id:  # a repeated commit
-        return stored
-    check_is_current(stored, call.caller)
-    if effect is None or effect.call_id != call.id:
-        return stored
-    return stored._replace(effect=effect._replace(binding=_bind(effect, call)).with_result(result))
-
-
-def inherit(stored: StepRecord, now: int, *, caller: Caller, effect: Effect) -> StepRecord:
-    """Copy another job's step, unless the caller has one of that name; see `turn_steps`."""
-    check_is_current(stored, caller)
-    if stored.effect is None:
-        return stored._replace(effect=effect)
-    if stored.effect.state != "forgotten":
-        return stored
-    number = stored.effect.attempt + 1
-    numbered = effect._replace(attempt=number, first_open_attempt=number, was_resolved=True)
-    return stored._replace(effect=numbered)
 
 
 def withdraw(
@@ -216,8 +171,8 @@ def withdraw(
         effect = effect._replace(binding=effect.binding.with_refusal(refusal))
     if call.act:
         effect = effect.with_act(call.act)
-    if call.has_unplaced_acts:
-        effect = effect.with_unplaced_acts()
+    if call.has_hidden_acts:
+        effect = effect.with_hidden_acts()
     if effect.is_provisional():
         return stored._replace(effect=effect.without_call())
     # This grants no attempts, or a job whose calls always end in this way might run forever.
@@ -282,18 +237,6 @@ def _is_latest(stored: StepRecord, caller: Caller) -> bool:
     if (job := stored.job) and job.epoch == caller.epoch == stored.sink.fence:
         return not job.is_done()
     return is_current(stored, caller)
-
-
-def add_positions(
-    stored: StepRecord, now: int, *, key: str, positions: Mapping[str, list[int]]
-) -> StepRecord:
-    """Note the positions that the step's function has taken in a LangGraph task."""
-    effect = stored.effect
-    if effect is None or effect.key != key or effect.state == "forgotten":
-        return stored
-    binding = effect.binding or UNKNOWN_BINDING
-    binding = binding._replace(positions={**binding.positions, **positions})
-    return stored._replace(effect=effect._replace(binding=binding))
 
 
 def update_job(stored: StepRecord, now: int, transition: Transition) -> StepRecord:

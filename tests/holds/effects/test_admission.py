@@ -263,11 +263,11 @@ class DatabaseErrorTest(EffectTestCase):
         self.assertEqual(self.calls, ["try"] * 3)
 
     def test_coroutine_waits_out_an_outage_without_blocking_the_event_loop(self):
-        def begin(session, call, begin=store.begin):
+        def begin(session, call, rule=None, begin=store.begin):
             if not self.calls:
                 self.calls.append("outage")
                 raise OutcomeUnknown
-            return begin(session, call)
+            return begin(session, call, rule)
 
         async def send(key):
             self.calls.append("sent")

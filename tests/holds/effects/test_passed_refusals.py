@@ -211,7 +211,7 @@ class OrderTest(unittest.TestCase):
             self.ordered.append(step)
             return 1, int(step)
 
-        return SimpleNamespace(order=order, may_have_unplaced_acts=bool)
+        return SimpleNamespace(order=order, may_have_hidden_acts=bool)
 
     def test_refusals_do_not_each_scan_the_missing_acts(self):
         refusals, acts = self.steps[::2], self.steps[1::2]

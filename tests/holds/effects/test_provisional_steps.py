@@ -22,8 +22,8 @@ import asyncio, os
 from leasekit import coroutines
 from leasekit.records.steps import store
 
-def begin_and_crash(session, call, begin=store.begin):
-    effect = begin(session, call)
+def begin_and_crash(session, call, rule=None, begin=store.begin):
+    effect = begin(session, call, rule)
     if call.step == "send()" and "at its intent" in call.caller.name:
         os._exit(3)
     return effect
@@ -159,11 +159,11 @@ class ProvisionalStepTest(EffectTestCase):
         self.assertEqual(self.job().state, "waiting")
 
     def test_call_whose_caller_is_recorded_just_before_its_intent_is_owed(self):
-        def begin_late(session, call):
+        def begin_late(session, call, rule=None):
             if call.step == "send()":
                 has_started.set()
                 is_recorded.wait(TIMEOUT_SECONDS)
-            return begin(session, call)
+            return begin(session, call, rule)
 
         def handler(held):
             def start(key):

@@ -104,7 +104,7 @@ class _ModelDriver:
     def __init__(self, call: Call) -> None:
         self.name = call.caller.name
         self.backlog = Backlog()
-        self.has_unplaced_acts = False
+        self.has_hidden_acts = False
         self._call = call
         self._row: Effect | None = None
 
