@@ -7,16 +7,18 @@ from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 
 
 class Backlog(dict[Callable[[Session], object], str]):
-    """Transactions that precede an ending, each with the name of its job or hold.
+    """Transactions to run before the end of the work is recorded, each with the work's name.
 
-    An outage has delayed them, or they say whether a step is owed. They outlive the call and the
-    attempt that began them. Each is safe to repeat, in any order. Any thread can add one.
+    A transaction is here because an outage has delayed it, such as the result of an effect, or
+    because only the end of the work shows whether it is needed, such as storing an owed step. A
+    worker's backlog outlives the attempt. Each transaction is safe to repeat, in any order. Any
+    thread can add one.
     """
 
     def store(self, session: Session, names: Container[str] | None = None) -> None:
-        """Run all transactions, or those of `names`. After a transient error, the others remain.
+        """Run all transactions, or those of `names`. After a transient error, the rest remain.
 
-        One that the database refuses for good is dropped, which leaves its intent open.
+        A transaction that the database refuses for good is dropped, which leaves its intent open.
         """
         for transaction, name in self.copy().items():
             if names is None or name in names:

@@ -37,7 +37,10 @@ async def wait_async(calls: Calls) -> None:
 
 
 def _polls(calls: Calls) -> Iterator[None]:
-    """Yield whenever the caller should sleep. Cancel the overdue calls that allow it."""
+    """Yield whenever the caller should sleep, until the calls have ended or are overdue.
+
+    Then cancel the overdue calls that allow it, and wait briefly for those to unwind.
+    """
     started = time.monotonic()
     while calls.list_running() and not calls.is_overdue(started):
         yield
@@ -49,7 +52,10 @@ def _polls(calls: Calls) -> Iterator[None]:
 
 
 def _try_to_run(loop: AbstractEventLoop | None) -> bool:
-    """Briefly run a loop that stopped with tasks pending, as after a framework's `run_sync`."""
+    """Run a stopped event loop briefly, so that its calls can end. Return whether that worked.
+
+    A framework's `run_sync` can return while tasks are still pending on its loop.
+    """
     if loop is None or loop.is_closed():
         return False
     if asyncio._get_running_loop():

@@ -1,7 +1,7 @@
 """Why a hold's block or a job's attempt is stopping, and which cause counts if there are several.
 
 The renewal thread, the timer, the worker and the work's own calls all write to one `StopRecord`.
-When the user's code has ended, a tool's decision or an unfinished call can take the place of its
+When the user's code has ended, a call's decision or an unfinished call can take the place of its
 own ending. `classify` then says what is to blame. A hold turns that into an event, and a job into
 a verdict.
 """
@@ -56,9 +56,10 @@ class StopRecord:
         is_interrupted: Whether a stopping worker has set `lost`. It still renews the leases.
         must_run_once: Whether a job's code has started and expects no second attempt, as a task of
             `django.tasks` does. Neither a shutdown nor an outage then requeues it.
-        decision: The exception with which a tool has decided the work, even if it is caught.
-        failure: The first of that decision, and the error with which the work waits for its calls.
-        unfinished: Why the work has not succeeded, even if the user's code has returned.
+        decision: The exception with which a call has decided the work, even if it is caught.
+        failure: That decision or, if it came first, the error with which the user's code ended
+            while calls were still running.
+        unfinished: The first error of `check_end`, which fails work whose code has returned.
         requested_verdict: A handler's `GiveUp` or `Retry`, unless it had been told to stop.
         is_database_unavailable: Whether the latest try to finish the work, or to recover an expired
             lease, met a transient error. The leases are then left to expire, because releasing
@@ -89,7 +90,7 @@ class StopRecord:
                 self.decision = self.failure = error
 
     def keep_failure(self, error: BaseException | None) -> None:
-        """Keep anything that happens during the wait for calls from replacing the work's error."""
+        """Fix the work's failure before it waits for its calls, whose decisions come too late."""
         with self._failure_lock:
             if isinstance(failure := self.unfinished if error is None else error, Exception):
                 self.failure = self.failure or failure
@@ -99,12 +100,12 @@ class StopRecord:
         self.unfinished = self.unfinished or error
 
     def request(self, verdict: Verdict) -> None:
-        """Note a `GiveUp` or `Retry`, unless a request to stop could have caused it."""
+        """Note a handler's `GiveUp` or `Retry`, unless it can be a reaction to `held.lost`."""
         if not (self.reason or self.is_interrupted):
             self.requested_verdict = verdict
 
     def free_exceptions(self) -> None:
-        """Free the local variables of ended work, which its exceptions keep in reference cycles."""
+        """Drop the exceptions of ended work, whose tracebacks keep its local variables alive."""
         self.decision = self.failure = self.unfinished = None
         if reason := self.reason:  # the work's calls may have raised it
             reason.__traceback__ = reason.__context__ = None
@@ -117,7 +118,7 @@ class StopRecord:
             raise self.reason
 
     def raise_decision(self, error: BaseException | None) -> None:
-        """Raise what a tool decided, if the user's code has returned or raised another error."""
+        """Raise what a call decided, if the user's code has returned or raised another error."""
         decision = self.decision
         if decision is not None and decision is not error and isinstance(error, Exception | None):
             raise decision
@@ -127,7 +128,7 @@ class StopRecord:
         return self.reason or self.decision or self.unfinished
 
     def replacement(self, *, has_returned: bool, stops_worker: bool = False) -> Exception | None:
-        """Return the exception that takes the place of the ending of the user's code, if any."""
+        """Return the exception that counts instead of the user's code's own result or error."""
         if self.decision is not None and not stops_worker:
             return self.decision
         return self.unfinished if has_returned else None

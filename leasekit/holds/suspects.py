@@ -1,9 +1,13 @@
 """Find the work that has called a tool without its context, and keep that from succeeding.
 
-A framework can call a tool on a thread of its own, and hide the exception. Nothing shows which job
-has caused the call, so no running attempt may succeed. If there are several, each is a *suspect*:
-it ends as in a shutdown, without being counted. The workers of the process then start as many
-attempts one at a time, so that a job which repeats its mistake is the only one to fail.
+    def handler(held):
+        with suppress(Exception):  # as a framework does, which passes the error to its model
+            pool.submit(send_email, "ada").result()  # a tool of `leasekit.agents`
+
+The tool cannot find its job on that thread, so it is not called. Nothing shows which job has caused
+the call, so no running attempt may succeed. If there are several, each is a *suspect*: it ends as
+in a shutdown, without being counted. The workers of the process then start as many attempts one at
+a time, so that a job which repeats its mistake is the only one to fail.
 """
 
 import os
@@ -62,14 +66,17 @@ def blame_running_work(tool: str, error: RuntimeError) -> None:
 
 
 def _require_isolation(jobs: list[WriteGate]) -> None:
-    """Give each job more than the time that it has had to make the call."""
+    """Have as many attempts start alone, each for long enough to repeat the mistaken call."""
     seconds = max(time.monotonic() - each.calls.started_at for each in jobs)
     isolation.patience_seconds = max(MIN_PATIENCE_SECONDS, 2 * seconds)
     isolation.due_count += sum(each.stop.failure is None for each in jobs)
 
 
 def _stop(gate: WriteGate, error: Exception) -> None:
-    """Let each call that cannot be repeated finish, or innocent work would become unknown."""
+    """End a suspect's work, but let each call that cannot be repeated record its result.
+
+    Otherwise, an innocent job would be left with an unknown outcome.
+    """
     gate.calls.decide(error)
     for call in gate.calls.list_running():
         if all(each.may_repeat for each in (call, *call.list_ancestors())):

@@ -51,15 +51,15 @@ def protect_file(gate: WriteGate, file: str, settings: Sequence[Any]) -> None:
     elif journal_mode == "delete" and synchronous < EXTRA:  # deleting the journal is the commit
         _add_check(gate, enclosing_calls.get(), file, partial(_sync, os.path.dirname(file)))
     elif synchronous < FULL:
-        # Closing a descriptor would release SQLite's locks on a file, but these two have none.
+        # Closing the database file would drop SQLite's locks on it, but these two files have none.
         suffix = "-wal" if journal_mode == "wal" else "-journal"
         _add_check(gate, enclosing_calls.get(), file, partial(_sync, file + suffix))
 
 
 def _sync(path: str) -> OSError | None:
-    """Return the error of a sync that has failed."""
+    """Sync a file or a directory. Return the error if that fails."""
     try:
-        # Before SQLite deletes a WAL, it syncs the database.
+        # A missing WAL needs no sync, because SQLite syncs the database before it deletes one.
         with suppress(FileNotFoundError), syncing(path):
             pass
     except OSError as error:
@@ -84,7 +84,10 @@ def protect_server(gate: WriteGate, driver: Any, settings: Sequence[Any]) -> Non
 
 
 class _WarningListener:
-    """Fails the work that last fenced a connection, if a commit reports a cancelled wait."""
+    """Fails the work that last fenced a connection, if a commit has not reached the standbys.
+
+    If the wait for a synchronous standby is cancelled, PostgreSQL reports success, with a warning.
+    """
 
     gate: weakref.ref[WriteGate]
     calls: Sequence[ActiveCall]  # that enclosed `fence`; asyncpg calls back in another context

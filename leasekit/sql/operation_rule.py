@@ -1,7 +1,12 @@
 """Apply the replay rule to the steps of `record_once`.
 
-Their rows do not say what encloses a step. A tool or an effect therefore stores that it has called
-`record_once`, and its replay stands for all those steps, as does a fenced saver.
+    def import_rows(key):
+        ...  # fences a transaction, calls record_once(connection, held, "rows"), and commits
+    held.effect("import", import_rows)
+
+A retry replays "import", and so never reaches "rows". The rule must allow that, but the row of
+`record_once` does not say what encloses its step. An effect therefore stores that it has called
+`record_once`, and its replay counts as reaching all those steps. So does the use of a fenced saver.
 """
 
 from collections.abc import Iterable
@@ -27,7 +32,8 @@ async def admit(gate: WriteGate, step: str, *, is_async: bool) -> None:
     rule, acts = rule_of(gate), steps_of(gate).acts
     call = StepCall(gate, SOURCE, _name_act(step), may_repeat=False, is_async=is_async)
     await rule.note_call(call, MARK)
-    # No parallel branch can reach a step of its own while this transaction has the fence.
+    # Do not wait for a missing step of `record_once`. A parallel branch could reach it only after
+    # locking the fence, which this transaction has.
     is_held_back = not rule.allows_skipping and acts.is_new(call.step)
     missing = acts.list_missing() if is_held_back else []
     await rule.admit(call, MARK, may_wait=not (missing and missing[0].startswith(f"{SOURCE}(")))
@@ -35,5 +41,5 @@ async def admit(gate: WriteGate, step: str, *, is_async: bool) -> None:
 
 
 def _name_act(step: str) -> str:
-    """An effect can have the same step."""
+    """Return the rule's name for a step of `record_once`, which no effect's step should share."""
     return f"{SOURCE}({step})"

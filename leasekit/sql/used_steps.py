@@ -1,7 +1,15 @@
 """Tell two items with the same step of `record_once` from work that has started again.
 
-After a rollback, a step can come a second time because the work is repeating itself. It then also
-reaches a step that was rolled back. A loop that has only skipped a bad item never does.
+    for row in rows:
+        with suppress(ValueError), connection:  # a bad row rolls back, and the loop goes on
+            fence(connection, held)
+            if record_once(connection, held, row.customer):  # skips a customer's second row
+                save(row)
+
+That program loses rows, so a step that comes twice is an error. After a rollback, however, a step
+can also come twice because the program is retrying its whole loop, which is correct. Such a program
+goes on to reach the step that was rolled back, whereas the loop above never does. A step that is
+repeated after a rollback is therefore only a *suspect*, and the end of the work decides.
 """
 
 from collections.abc import Hashable
@@ -29,11 +37,11 @@ class UsedSteps(Participant):
     role = Role.REUSED_STEP
 
     _all: set[StepKey] = field(default_factory=set)
-    _recent: set[StepKey] = field(default_factory=set)  # since the work could have started again
+    _recent: set[StepKey] = field(default_factory=set)  # used since the latest failure
     _uncommitted: set[StepKey] = field(default_factory=set)  # inserted since the latest `fence`
     _undone: set[StepKey] = field(default_factory=set)  # rolled back, and not reached again
     _retried: set[StepKey] = field(default_factory=set)  # rolled back, and reached again
-    _suspect: str | None = None  # repeated since then
+    _suspect: str | None = None  # the first step that was repeated while `_undone` was not empty
     _refusal: ValueError | None = None  # the first that `refuse` has returned
 
     def has_seen(self, key: StepKey) -> bool:
@@ -41,7 +49,7 @@ class UsedSteps(Participant):
         return key in self._all
 
     def is_recent(self, key: StepKey) -> bool:
-        """Return whether nothing has failed since this attempt has used a step."""
+        """Return whether this attempt has used a step, and nothing has failed since."""
         return key in self._recent
 
     def add(self, key: StepKey, *, is_new: bool) -> None:
@@ -62,13 +70,13 @@ class UsedSteps(Participant):
         return error
 
     def suspect(self, step: str) -> bool:
-        """Note a step that has come again after a failure. Return whether the end must decide."""
+        """Note a step that has come again after a failure. Return whether it is a suspect."""
         if self._undone:
             self._suspect = self._suspect or step
         return bool(self._undone)
 
     def allow_restart(self) -> None:
-        """Note a failure, after which the work can start again."""
+        """Note a failure, after which the program may start again and repeat its steps."""
         self._recent.clear()
 
     def note_fence(self, *, has_rolled_back: bool) -> None:

@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
-from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from leasekit.agents import langgraph_internals as internals
@@ -28,7 +27,7 @@ class Stop(NamedTuple):
     superstep: str | None = None
     steps: Sequence[StoredStep] = ()
     nodes: Sequence[str] = ()  # those of the superstep, if any call has returned in it
-    operations: Mapping[str, Sequence[str]] = MappingProxyType({})  # the marks of `record_once`
+    operations: Mapping[str, Sequence[str]] = frozendict()  # the marks of `record_once`
     dropped_by: str = ""  # the turn whose message has replaced an open question
     nested_acts: Sequence[str] = ()  # see `TurnSteps`
 

@@ -44,7 +44,7 @@ SCALAR_TYPES: Final = Enum, datetime.date, datetime.time, decimal.Decimal, uuid.
 FRAMEWORK_OUTPUT: Final = "ToolOutputMixin"
 # What a pydantic-ai agent returns while it waits for an approval. A replay would never ask again.
 PENDING_OUTPUT: Final = "DeferredToolRequests"
-_NOTHING: Final = object()  # what remains of a type whose values all have a framework's output
+_NOTHING = sentinel("_NOTHING")  # what remains of a type whose values all have a framework's output
 
 
 class AnnotatedResultType(ResultType):

@@ -20,8 +20,9 @@ intent until some attempt makes the call. Such a call is owed if it:
   can enclose it is recorded.
 - Is a tool with `key` and `repeat`, and has failed without a refusal.
 
-An attempt that crashes stores nothing more. A running call is therefore owed *provisionally*,
-before its caller is recorded, and the attempt waives that once it can do without the call.
+An attempt that crashes stores nothing more. A running call is therefore stored as owed in advance,
+or *provisionally*, before its caller is recorded. If the work then turns out not to need the call,
+for example because it cancels the call's task, the attempt *waives* the step, which undoes that.
 """
 
 from collections.abc import Callable, Coroutine, Sequence
@@ -44,9 +45,13 @@ FindStep = Callable[[], str | None]  # returns None if the call is no longer nee
 
 
 class CallSite:
-    """The calls and the LangGraph task that enclose the code which creates it.
+    """The calls and the LangGraph task around one call, which can let a retry skip that call.
 
-    `is_task_recorded` tells whether a retry skips that task. It is None unless one has a saver.
+    Create it where the call is made. `is_task_recorded` tells whether a retry skips the calling
+    task. It is None unless there is such a task, and that has a saver.
+
+    The call *requires* its step while the work needs it, and *releases* the step afterwards. A step
+    that is required when the work ends is stored as owed, if `is_recorded` is true then.
 
     Attributes:
         has_decided: Whether the call has decided the work.
@@ -63,9 +68,15 @@ class CallSite:
         self._is_provisional = False
 
     def is_recorded(self) -> bool:
-        """Return whether a retry can skip this site, unless an enclosing call stands for it.
+        """Return whether a retry can skip the call, so that its own step must be owed.
 
-        One that can be skipped too, and has no result, is either owed itself or not needed.
+            async def outer(key):  # returns at once, and is recorded
+                create_task(held.effect("middle", middle))  # which calls the effect "inner"
+
+        A retry skips both "middle" and "inner". While "middle" has no result, the answer for
+        "inner" is still False. Either "middle" is owed, and its next call reaches "inner" again, or
+        the work has cancelled "middle", and needs neither. Only a call that has decided the work is
+        owed in any case.
         """
         if not self._can_be_skipped():
             return False
@@ -75,27 +86,33 @@ class CallSite:
         return outer_site is None or not outer_site._can_be_skipped()
 
     def _can_be_skipped(self) -> bool:
-        if not self._was_recorded:  # `discard_result` can hide that later
+        """Return whether any enclosing call has a result, or the calling task is saved."""
+        if not self._was_recorded:  # remembered, because `discard_result` can hide it later
             is_saved = self._is_task_recorded is not None and self._is_task_recorded()
             self._was_recorded = is_saved or any(each.has_result for each in self._outer)
         return self._was_recorded
 
     def require(self, find_step: FindStep) -> None:
-        """Until `release`, let a step be owed if the work ends with this site recorded.
+        """Have the step owed if the work ends before `release`, and `is_recorded` is true then.
 
-        The backlog is stored before any ending, also that of a handler which is stuck.
+        This uses the backlog, which is stored before any ending, even that of a handler which is
+        stuck.
         """
         if self._outer or self._is_task_recorded:
             self._find_step = find_step
             self._gate.backlog[self._store_owed_step] = self._gate.client.lease.resource
 
     def require_decider(self, step: str) -> None:
-        """A call that has decided the work is needed, even if its callers were cancelled."""
+        """Require the step of a call that has decided the work, even after a cancellation."""
         self.has_decided = True
         self.require(lambda: step)
 
     def require_after_end(self, step: str, possible_callers: Sequence[ActiveCall]) -> None:
-        """Like `require_decider`, but until `release_ended_call`, whatever `release` says."""
+        """Require the step beyond the end of this call, until `release_ended_call`.
+
+        The step is owed as soon as an enclosing call, or one of `possible_callers`, records a
+        result.
+        """
         outer = [*self._outer, *possible_callers]
         if outer or self._is_task_recorded:
             release_ended_call(self._gate, step)
@@ -105,8 +122,12 @@ class CallSite:
             self._gate.participants.find_or_add(_EndedSites).by_step[step] = ended
 
     def require_if_work_fails_with(self, error: Exception, step: str) -> None:
-        """Work that fails with a call's exception needs that call."""
-        origin = vars(error).get(ORIGIN_ATTRIBUTE)  # the exception would keep the call's arguments
+        """Require the step again if the user's code ends with this call's exception.
+
+        The work has then failed for want of the call, so a retry must not succeed by skipping it.
+        """
+        # Keep only the origin, because the exception would keep the call's arguments alive.
+        origin = vars(error).get(ORIGIN_ATTRIBUTE)
 
         def watch(failure: BaseException) -> None:
             if any(vars(each).get(ORIGIN_ATTRIBUTE) is origin for each in walk_exceptions(failure)):
@@ -129,7 +150,10 @@ class CallSite:
         self._find_step = None
 
     def release_cancelled_call(self) -> None:
-        """Also waive its step now, or a crash at any later time would stop the work."""
+        """Release the step of a call that the user's code has cancelled, and store that now.
+
+        If the step stayed provisionally owed, a crash at any later time would stop the job.
+        """
         self.release()
         if self._call and self._was_recorded:
             self._gate.session.submit(self.update_provisional_step)  # the backlog repeats it
@@ -141,7 +165,7 @@ class CallSite:
         self._gate.backlog.pop(self._waive, None)
 
     def lacks_provisional_step(self) -> bool:
-        """Return whether a crash would let the next attempt skip the call unnoticed."""
+        """Return whether the step must be stored as provisionally owed, and is not yet."""
         return not self._is_provisional and self._is_owed_after_crash()
 
     def _is_owed_after_crash(self) -> bool:
@@ -149,7 +173,7 @@ class CallSite:
         return self._call is not None and self.is_recorded() and self._find_step is not None
 
     def update_provisional_step(self, session: Session) -> None:
-        """Owe or waive the step, unless it is already as a crash should leave it."""
+        """Store the step as provisionally owed, or waive that, so that a crash leaves it right."""
         call = self._call
         if call is None or self._is_owed_after_crash() == self._is_provisional:
             return
@@ -163,7 +187,11 @@ class CallSite:
     def watch_start(
         self, coroutine: Coroutine[Any, Any, Any], subject: str, find_step: FindStep
     ) -> Callable[[], None]:
-        """Fail the work if it ends before the coroutine starts. Return what removes that check."""
+        """Fail the work if it ends before the coroutine starts. Return what removes that check.
+
+        async def delegate(key):
+            held.effect("mail", send)  # the `await` is missing
+        """
 
         def find_unstarted_step() -> str | None:
             is_unstarted = inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
@@ -173,13 +201,14 @@ class CallSite:
             if find_unstarted_step() is None:
                 return None
             error = unawaited_error(subject)
-            # An unfenced saver does not show whether it has recorded a task around a subgraph.
+            # Give up in any saved task, because owing the step is not reliable there: an unfenced
+            # saver does not show whether it has recorded the task around a subgraph.
             if self._is_task_recorded:
                 return GiveUp(f"{error}; the node around it has finished, so a retry would skip it")
             return error
 
         def check_late_result() -> Exception | None:
-            """Once the work has ended, it is too late to store the step as owed."""
+            """Refuse an enclosing call's result if it is too late to store the step as owed."""
             has_ended = self._gate.stop.reason or calls.phase is Phase.ENDED
             return unawaited_error(subject) if has_ended and find_unstarted_step() else None
 
@@ -219,7 +248,7 @@ class _EndedSite(CallSite):
         return self._find_step is not None and self.is_recorded()
 
     def update_provisional_step(self, session: Session) -> None:
-        """Owe the step for good, because the work cannot come to do without it."""
+        """Owe the step for good, because the call has ended and so cannot be waived."""
         self._store_owed_step(session)
 
 
@@ -257,7 +286,7 @@ def release_ended_call(gate: WriteGate, step: str) -> None:
 
 
 def list_skippable_sites(gate: WriteGate) -> list[CallSite]:
-    """Return the sites to update before a result or a checkpoint lets a retry skip their calls."""
+    """Return the sites whose steps must be owed before a result or a checkpoint is stored."""
     sites = [each.site for each in gate.calls.list_running()]
     if ended := gate.participants.find(_EndedSites):
         sites += ended.by_step.copy().values()

@@ -1,5 +1,11 @@
 """The order of an effect's transactions and its call, for Python functions and for commands.
 
+`perform` commits an *intent*, which says that the call may happen, and only then makes the call. A
+retry after a crash therefore finds one of three things. If the step has no intent, the function was
+never called, and the retry calls it. If it has a result, the retry returns that. If it has an open
+intent, the call may have taken effect, so the retry raises EffectUnknown instead of calling, unless
+`check` finds the result or the step has `repeat`.
+
 The functions are coroutines so that one implementation serves all callers. With a synchronous
 driver they never suspend; see `run_synchronously`.
 """
@@ -27,7 +33,13 @@ Check = Callable[[Effect], Awaitable[JobResult | None]]  # returns None if it fi
 
 
 class Withdrawn(Exception):
-    """A `Function` did nothing. Its driver raises `error` once the intent is cleared."""
+    """Raised by a `Function` that did nothing, so that `perform` clears its intent.
+
+    Attributes:
+        error: What the caller of `perform` must then raise to the user's code.
+        refusal: What a replay needs to raise that error again, if anything.
+        act: The step's new mark for the replay rule, if it changes.
+    """
 
     def __init__(
         self, error: BaseException, refusal: Refusal | None = None, act: Act | None = None
@@ -160,7 +172,7 @@ def describe_refusal(step: str, error: LeaseLost) -> str:
 
 
 async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Effect:
-    """Record a result, and return the row with the one that stands."""
+    """Record a result unless the step already has one, and return the step's row."""
     record = partial(store.record, call=call, intent=intent, result=result)
     return await run_with_retries(driver, record, settle=record)
 
@@ -179,8 +191,10 @@ async def run_with_retries[Result](
 ) -> Result:
     """Run an operation, and wait out an outage unless the caller is stopping.
 
-    `settle` keeps an outcome that this process knows from becoming unknown. If the operation does
-    not finish, it is left in the backlog. After Ctrl-C or a cancellation, it is also tried once.
+    `settle` is a transaction that stores what only this process knows, such as the function's
+    result, or that the function was never called. If the operation does not finish, `settle` is
+    left in the backlog, so that the outcome does not become unknown. After Ctrl-C or a
+    cancellation, `settle` is also tried immediately.
     """
 
     def on_retry(error: Exception) -> None:

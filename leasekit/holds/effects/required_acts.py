@@ -1,7 +1,10 @@
 """Track which acts of the earlier attempts a holder has yet to reach; see `replay_rule`.
 
-A call of its step reaches an act, and so does the replay of a call around it. A saver can skip a
-LangGraph task, so such a task's act is required only once it is known that the task will run.
+An act is *reached* when the holder calls its step, or replays a call whose function made the act.
+It is *missing* while it is required and not reached.
+
+Most acts are required from the start. An act inside a LangGraph task is not, because a saver lets a
+retry skip a finished task. It becomes required once that task is known to run again.
 """
 
 import threading
@@ -25,19 +28,22 @@ from leasekit.records.steps.stored_format import (
 
 
 class RequiredActs:
-    """Any thread can use it. No method that runs for each call scans all the acts."""
+    """The acts of one holder's earlier attempts. Any thread can use it.
+
+    A job can have many thousands of acts, so no method that runs for each call scans them all.
+    """
 
     def __init__(self, earlier: Mapping[str, BoundStep]) -> None:
         self._earlier = earlier
         self._acts: dict[str, Act] = {}
         self._missing: set[str] = set()  # required, and not reached
-        # The stored acts that were missing when one was last required, sorted on demand.
+        # A cache for `precedes_missing`: the missing acts, sorted. It can include reached ones.
         self._newest_first: list[str] | None = None
         self._reached: set[str] = set()
-        self._accepted: set[str] = set()  # the digests of steps
+        self._accepted: set[str] = set()  # the digests of the steps that the work may skip
         self._with_departure: set[str] = set()
         self._inside: dict[str, list[str]] = defaultdict(list)  # by the items of `Act.enclosing`
-        self._replayed: set[str] = set()  # the items of `Act.enclosing` that stand for their acts
+        self._replayed: set[str] = set()  # the items of `Act.enclosing` that were replayed
         self._saved: dict[str, dict[SavedTask, list[str]]] = defaultdict(dict)  # by thread
         self._running_threads: set[str] = set()
         self._lock = threading.Lock()
@@ -57,7 +63,8 @@ class RequiredActs:
             self._inside[outer].append(step)
         if act.departure_epoch:
             self._with_departure.add(step)
-        # After a departure, the saver can have a run of the task that has skipped the act.
+        # After a departure, the act is required at once: the saver can have recorded the very run
+        # of the task that has skipped it.
         if act.task and not act.departure_epoch:
             task = SavedTask(*act.task)
             self._saved[task.thread].setdefault(task, []).append(step)
@@ -73,7 +80,7 @@ class RequiredActs:
     # ---- What the holder does
 
     def note_task(self, task: SavedTask | None, task_ids: TaskIds) -> None:
-        """Require the acts of a running task, and those of its thread's later supersteps."""
+        """Require the acts of a task that is running, and those of its later supersteps."""
         if not self._acts or task is None:
             return
         with self._lock:
@@ -90,12 +97,12 @@ class RequiredActs:
                     self._require(saved.pop(later))
 
     def require(self, steps: Iterable[str]) -> None:
-        """Require the acts of the tasks that a saver is known to lack."""
+        """Require some acts, because the saver is known to lack their tasks."""
         with self._lock:
             self._require(steps)
 
     def reach(self, steps: Iterable[str]) -> set[str]:
-        """Note that some steps are reached. Return those whose stored departure is now outdated."""
+        """Note that some steps are reached. Return those whose stored departure must be cleared."""
         reached = set(steps)
         with self._lock:
             self._reached |= reached
@@ -105,9 +112,10 @@ class RequiredActs:
         return outdated
 
     def note_replay(self, step: str, refused: Arguments | None = None) -> set[str]:
-        """Let a step's stored result, or its refusal of some arguments, stand for the acts inside.
+        """Count the acts inside a replayed step as reached. Return what `reach` returns.
 
-        Those of a call that has corrected the refused one remain. Return what `reach` returns.
+        `refused` has a tool's arguments if only their refusal was replayed. If a later call with
+        corrected arguments has made acts too, those stay missing until that call is replayed.
         """
         inside, latest = self._list_inside(step), self._earlier.get(strip_prefix(step))
         if refused and latest and latest.binding.list_differences(refused):
@@ -119,7 +127,11 @@ class RequiredActs:
         return self.reach(inside)
 
     def reach_hidden(self, outer: str) -> None:
-        """Let a replayed step (ANY_STEP) or a fenced saver (ANY_SAVER) stand for those acts."""
+        """Stop requiring the acts that have ANY_STEP or ANY_SAVER, as `outer` says, around them.
+
+        Nothing shows what encloses such an act. Call this once the holder has replayed a step that
+        can enclose it, or uses a fenced saver.
+        """
         with self._lock:
             self._replayed.add(outer)
             self._missing.difference_update(self._inside.pop(outer, ()))
@@ -127,7 +139,7 @@ class RequiredActs:
     # ---- What it has yet to do
 
     def has_missing(self, *, outside: Collection[str] = ()) -> bool:
-        """Return whether any required act is not reached, apart from those inside some steps."""
+        """Return whether any act is missing, apart from those inside the steps of `outside`."""
         inside = {act for step in outside for act in self.list_possibly_inside(step)}
         with self._lock:
             return not self._missing <= inside
@@ -137,7 +149,7 @@ class RequiredActs:
         return step in self._reached
 
     def list_missing(self, *, inside: str | None = None) -> list[str]:
-        """Return the required acts that are not reached, or those inside one step, oldest first."""
+        """Return the missing acts, or only those inside one step, oldest first."""
         if not self._missing:
             return []
         with self._lock:
@@ -146,7 +158,7 @@ class RequiredActs:
             return sorted(steps, key=self._order)
 
     def list_missing_before(self, start: SavedTask) -> list[str]:
-        """Return those of a thread's tasks in the supersteps before one."""
+        """Return the missing acts of a LangGraph thread in the supersteps before `start`."""
         tasks = ((step, self._acts[step].task) for step in self.list_missing())
         saved = ((step, SavedTask(*task)) for step, task in tasks if task)
         return [
@@ -154,7 +166,7 @@ class RequiredActs:
         ]
 
     def precedes_missing(self, step: str) -> bool:
-        """Return whether acts are missing, and none is known to be before a step or inside it."""
+        """Return whether acts are missing, and all came after a step and outside its function."""
         inside = self.list_possibly_inside(step)
         with self._lock:
             missing = self._missing
@@ -177,7 +189,11 @@ class RequiredActs:
         return self._inside.get(digest(strip_prefix(step)), []) if self._inside else []
 
     def _order(self, step: str) -> tuple[int, int]:
-        """The steps of `record_once` come first, because no departure can be stored with them."""
+        """Return the key that sorts acts by their age.
+
+        The steps of `record_once` sort first. A departure is stored with the last skipped act, and
+        those steps have no row in the lease database that could store it.
+        """
         return self._earlier[step].order() if step in self._earlier else (-1, 0)
 
     def is_new(self, step: str) -> bool:
@@ -186,6 +202,6 @@ class RequiredActs:
         return stored.needs_new_call() if stored else step not in self._acts
 
     def store_departure(self, session: Session, caller: Caller, skipped: list[str]) -> None:
-        """Try to store, with the last of some acts, that the caller has skipped them."""
+        """Store that the caller has skipped some acts, in the last one's row if it has a row."""
         if skipped and skipped[-1] in self._earlier:
             store.note_departure(session, caller, skipped, self._acts[skipped[-1]])

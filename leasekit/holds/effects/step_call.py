@@ -1,4 +1,4 @@
-"""What the calls of effects, tools and models share: a holder, a step and a place in the work."""
+"""The base class of the calls that have a step, which connects them to the lease database."""
 
 import time
 from collections.abc import Callable, Iterable
@@ -69,7 +69,16 @@ class StepCall(ActiveCall):
         return [digest(each.step) for each in self.list_ancestors() if isinstance(each, StepCall)]
 
     def note_hidden_act(self, outers: Iterable[ActiveCall]) -> None:
-        """Let a later replay of any of some calls stand for the acts that ANY_STEP encloses."""
+        """Note that each of `outers` can enclose an act whose row does not say what encloses it.
+
+            def pay(key):
+                pool.submit(held.effect, "charge", charge).result()  # a thread without the context
+            held.effect("pay", pay)
+
+        A retry replays "pay", and so never reaches "charge". The replay rule must allow that,
+        although the row of "charge" has only ANY_STEP in place of "pay". The row of "pay" therefore
+        stores `has_hidden_acts`, and its replay counts as reaching all such acts.
+        """
         for outer in outers:
             if isinstance(outer, StepCall):
                 outer.has_hidden_acts = True
@@ -87,14 +96,22 @@ class StepCall(ActiveCall):
             raise
 
     def _refuse_own_lock(self) -> None:
-        """Decide the work, or a framework could pass the refusal to its model and go on."""
+        """Refuse a call that would wait for a fenced transaction of its own work.
+
+            with connection:  # on the lease database's own SQLite file
+                fence(connection, held)
+                held.effect("mail", send)  # its intent needs the write lock, which this block has
+
+        The refusal decides the work, or a framework could pass it to its model and go on.
+        """
         backend = self.gate.session.backend
         try:
             refuse_own_lock(backend, is_async=self._is_async)
         except RuntimeError as error:
             self.decide(error)
             raise
-        # On a thread or a task that is older than the transaction, the call may be only parallel.
+        # A thread or a task that is older than the transaction may only be running beside it. Such
+        # a call waits for the lock, and is refused only after OWN_LOCK_SECONDS.
         if (lock := find_own_lock(backend)) and lock.holder is self.gate:
             self._blocked_since = self._blocked_since or time.monotonic()
             if self._is_blocked_by_own_work():

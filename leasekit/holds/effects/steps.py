@@ -19,12 +19,12 @@ from leasekit.records.steps.stored_format import BoundStep
 
 
 class Steps:
-    """Any thread can use it.
+    """The steps of one holder, and of the attempts before it. Any thread can use it.
 
     Attributes:
         scope: Gives each step its key. None until the first one needs it.
         used: The call that is using each step, or None if `Held.effect` has used the step up.
-        act_ticks: When the work has reached each act, unless that was refused.
+        act_ticks: When the work has reached each act, except those that were refused.
         stored: All steps, as they were last read. Call `load` first, as for the next two.
         earlier: Those of the earlier attempts, as they were first read.
         acts: What the replay rule requires of the holder.
@@ -50,11 +50,11 @@ class Steps:
 
     @property
     def acted_tick(self) -> int:
-        """The latest of `act_ticks`, or 0."""
+        """When the work last reached an act, or 0 if it has reached none."""
         return max(self.act_ticks.copy(), default=0)
 
     def add_reader(self, reader: Callable[[Steps], None]) -> None:
-        """Let a higher layer index the stored steps, now and whenever they are read."""
+        """Call `reader` now and after each read of the stored steps, so that it can index them."""
         with self._readers_lock:
             self._readers.append(reader)
             reader(self)
@@ -73,7 +73,7 @@ class Steps:
             self.adopt(store.read_bound_steps(session, name), name, session)
 
     def adopt(self, stored: dict[str, BoundStep], name: str, session: Session | None) -> None:
-        """Take the steps that the caller has read. `session` is for `read_acts`."""
+        """Keep the steps that the caller has read. `read_acts` reads the history with `session`."""
         with self._readers_lock:
             self.stored = stored
             for step, each in stored.items():

@@ -41,7 +41,7 @@ class Call(NamedTuple):
 
     caller: Caller
     step: str
-    key: str
+    key: str  # the operation ID, which the function gets as its idempotency key
     id: str  # random; identifies the intent that this call commits
     may_repeat: bool
     tick: int = 0  # orders the intents of one epoch
@@ -58,32 +58,43 @@ class TypedResult(JobResult):
 
 
 class Effect(NamedTuple):
-    """A step's row in the effect table."""
+    """A step's row in the effect table.
+
+    Its `state` is one of these:
+
+        open        An intent is committed, and has no result. Its call may have taken effect. An
+                    owed step is open too, even if it was never called.
+        cleared     The call is known to have done nothing, so the step can be called again.
+        done        The call has taken effect, and every later call replays its result.
+        forgotten   The job was forgotten. The row only keeps the step's attempt number.
+    """
 
     key: str
     state: Literal["open", "cleared", "done", "forgotten"]
     attempt: int  # the number of intents so far
-    first_open_attempt: int  # below `attempt` if an earlier call is open too; above it if none is
+    # The number of the oldest intent whose call may have taken effect. It is below `attempt` after
+    # a repeated call, and above `attempt` if the step is owed but has no such call.
+    first_open_attempt: int
     may_repeat: bool
     was_reported: bool  # whether a later holder has raised EffectUnknown for the intent
-    was_resolved: bool  # at any attempt
+    was_resolved: bool  # whether an operator has ever resolved the step
     epoch: int  # of the caller that committed the intent
     call_id: str  # of that call, or OPERATOR_CALL_ID
     result_error: str | None = None  # why there is no result, even if the step is not done
     result: str | None = None
-    binding: Binding | None = None  # of a tool
+    binding: Binding | None = None  # what a replay needs to know besides the result
 
     @property
     def act(self) -> Act | None:
-        """The mark of the replay rule."""
+        """The step's mark for the replay rule, if later attempts must reach it."""
         return binding_of(self).act
 
     def with_act(self, act: Act) -> Effect:
-        """Return the row with another such mark."""
+        """Return the row with another mark for the replay rule."""
         return self._replace(binding=binding_of(self)._replace(act=act))
 
     def with_hidden_acts(self) -> Effect:
-        """Return the row with that field of its binding set."""
+        """Return the row with `Binding.has_unplaced_acts` set."""
         binding = self.binding and self.binding._replace(has_unplaced_acts=True)
         return self._replace(binding=binding)
 
@@ -105,17 +116,20 @@ class Effect(NamedTuple):
         return self.state == "open" and not self.has_open_call()
 
     def is_provisional(self) -> bool:
-        """Return whether the step is owed only if its attempt does not say otherwise."""
+        """Return whether the step is owed only in case its attempt crashes; see `call_site`."""
         return self.state == "open" and binding_of(self).is_provisional
 
     def as_owed(self, *, is_provisional: bool) -> Effect:
-        """Return the row of an open step that keeps the work from finishing."""
+        """Return the row of an open step as owed, so that the work cannot finish without it.
+
+        An open intent with `may_repeat` would let the work finish, so this also clears that flag.
+        """
         binding = binding_of(self)._replace(is_owed=True, is_provisional=is_provisional)
         error = OWED_ERROR if self.may_repeat else self.result_error
         return self._replace(binding=binding, may_repeat=False, result_error=error)
 
     def without_call(self) -> Effect:
-        """Return the row of an owed step once no call of it can have taken effect."""
+        """Return the row of an owed step that stays open, although no call can have acted."""
         return self._replace(
             first_open_attempt=self.attempt + 1,
             may_repeat=False,
@@ -163,5 +177,5 @@ def to_parameters(effect: Effect, prefix: str = "") -> Parameters:
 
 
 def binding_of(effect: Effect | None) -> Binding:
-    """Return what the step is bound to, which is unknown for a new step."""
+    """Return a step's binding, or an empty one if the step is new or has none."""
     return (effect and effect.state != "forgotten" and effect.binding) or UNKNOWN_BINDING

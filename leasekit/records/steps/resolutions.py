@@ -31,20 +31,23 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
         if not lacks_result:
             _check_correction(effect, result, is_done=is_done)
         new = effect.with_result(result)._replace(call_id=OPERATOR_CALL_ID)
-        if effect.lacks_call():  # so no arguments are known
+        if effect.lacks_call():  # no arguments are stored, so any must replay the result
             new = new._replace(binding=binding_of(new)._replace(accepts_any=True))
-    if new == effect and new.state != "open":  # an owed step can get any number of attempts
+    # A repeated decision changes nothing, except that it gives an owed step's job more attempts.
+    if new == effect and new.state != "open":
         return stored
     resolved = stored._replace(effect=new._replace(was_resolved=True))
     return update_job(resolved, now, job_transitions.resume)
 
 
 def accept(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
-    """Let a tool's step replay its result for any arguments, or the work do without an owed step.
+    """Apply `leases resolve --accept`, whose meaning depends on what has stopped the work.
 
-    After a departure, let the work do without the skipped acts instead. Neither implies the other.
+    - If the step is owed and has no call, the work may finish without it.
+    - If the step stores a departure, the work may do without the skipped acts.
+    - Otherwise, a tool's step replays its result for any arguments.
 
-    Raise ValueError as `resolve` does.
+    One decision does only one of those. Raise ValueError as `resolve` does.
     """
     effect = _find_attempt(stored, attempt)
     if effect.lacks_call():
@@ -69,9 +72,11 @@ def accept(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
 def discard_reply(
     stored: StepRecord, now: int, *, attempt: int, lease: LeaseRow, later_step: str | None
 ) -> StepRecord:
-    """Let the model be asked again. `later_step` was looked for while the lease was `lease`.
+    """Clear a model's reply, so that the model is asked again, unless the work has acted on it.
 
-    Raise ValueError as `resolve` does.
+    `later_step` is a step that has started since the reply. The caller has searched for it while
+    the lease was `lease`, so the search is outdated if the lease has changed. Raise ValueError as
+    `resolve` does.
     """
     effect = _find_attempt(stored, attempt)
     if has_completed(stored):
@@ -86,7 +91,11 @@ def discard_reply(
 
 
 def allow_call(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
-    """Like `resolve` without a result, but also keep a recorded reply from replaying a failure."""
+    """Like `resolve` without a result, for a job that has recorded a model's replies.
+
+    If a recorded reply has reacted to a tool's failure, a retry replays that failure. This decision
+    makes it call the tool instead.
+    """
     effect = _find_attempt(stored, attempt)
     is_refused = effect.state == "cleared" and not effect.was_resolved
     if has_completed(stored) or not (is_refused or (effect.state == "open" and effect.may_repeat)):

@@ -5,7 +5,7 @@ from typing import Final
 
 from leasekit.records.steps.stored_format import INHERITED_EPOCH, BoundStep, digest
 
-INTERRUPT: Final = "interrupt"  # stands for a step
+INTERRUPT: Final = "interrupt"  # returned in place of a step's name
 
 
 class StepOrder:
@@ -20,8 +20,12 @@ class StepOrder:
         self._latest_first = sorted(started, reverse=True)
 
     def find_later(self, reply: BoundStep, *, includes_refused: bool = False) -> str | None:
-        """Return a step that has started since a reply, other than those that asked for it."""
-        if reply.epoch == INHERITED_EPOCH:  # a person can have approved it
+        """Return a step that has started since a reply, apart from the calls around its request.
+
+        The work can have acted on the reply in such a step. Return INTERRUPT for the reply of an
+        earlier turn, which a person can have approved.
+        """
+        if reply.epoch == INHERITED_EPOCH:
             return INTERRUPT
         enclosing = reply.binding.request.enclosing if reply.binding.request else []
         for order, name, was_refused in self._latest_first:

@@ -1,6 +1,7 @@
 """The transactions of effects: read a step, apply a pure transition, and save the result.
 
-Every function here can be repeated after an error.
+Every function here can be repeated after an error. One that "tries" changes nothing, and raises no
+exception, if its transition no longer applies.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -53,9 +54,10 @@ def begin(session: Session, call: Call, rule: BeginRule | None = None) -> Effect
 
 
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
-    """Try to record the result of an intent, and return a row with the result that stands."""
+    """Record the result of an intent, and return the step's row. An earlier result is kept."""
     own = intent._replace(may_repeat=call.may_repeat) if intent.call_id == call.id else intent
-    if call.has_hidden_acts or intent.call_id != call.id:  # `check` has not seen the function
+    # A result from `check` belongs to another attempt's call, which can have had hidden acts too.
+    if call.has_hidden_acts or intent.call_id != call.id:
         own = own.with_hidden_acts()
     transition = partial(transitions.record, intent=own, result=result)
     effect = update_expected(session, call, intent, transition)
@@ -65,7 +67,7 @@ def record(session: Session, call: Call, intent: Effect, result: JobResult) -> E
 
 
 def note_departure(session: Session, caller: Caller, skipped: Sequence[str], last: Act) -> None:
-    """Try to store, with the last of some acts, that the caller has skipped them."""
+    """Store that the caller has skipped some acts, in the row of the last. Its mark is `last`."""
     act = last._replace(skipped=[digest(step) for step in skipped])
     transition = partial(transitions.note_departure, caller=caller, act=act)
     update_step(session, caller.name, skipped[-1], transition, caller)
@@ -78,7 +80,7 @@ def clear_departure(session: Session, caller: Caller, step: str) -> None:
 
 
 def detach_act(session: Session, caller: Caller, step: str) -> None:
-    """Try to store that no enclosing call stands for an act."""
+    """Store that the replay of an enclosing call no longer counts as reaching an act."""
     update_step(session, caller.name, step, partial(transitions.detach_act, caller=caller), caller)
 
 
@@ -147,7 +149,8 @@ def resolve_step(
 ) -> None:
     """Record a result for an attempt at a step, or allow another call if `result` is None."""
     transition = partial(resolutions.resolve, attempt=attempt, result=result)
-    stored = read_step(session, name, step)  # first, so that a later start changes its lease
+    # Read the lease before the steps. If an attempt starts in between, `discard_reply` notices.
+    stored = read_step(session, name, step)
     if result is None and stored.effect and stored.effect.binding:
         steps = read_bound_steps(session, name)
         if step in steps and steps[step].has_reply():
@@ -166,7 +169,7 @@ def resolve_step(
 def accept_step(
     session: Session, name: str, step: str, attempt: int, precondition: Precondition | None
 ) -> None:
-    """Accept a step's conflict or departure, or give an owed step up."""
+    """Implement `leases resolve --accept`; see `resolutions.accept`."""
     _apply_decision(session, name, step, partial(resolutions.accept, attempt=attempt), precondition)
 
 
@@ -196,7 +199,10 @@ def read_step(session: Session, name: str, step: str) -> StepRecord:
 def update_expected(
     session: Session, call: Call, expected: Effect | None, transition: StepTransition
 ) -> Effect | None:
-    """Like `update_step`, but without a read if the step's row is the expected one."""
+    """Like `update_step`, but on PostgreSQL, first try one statement that expects `expected`.
+
+    That halves an effect's round trips; see `compare_and_swap`.
+    """
     caller = call.caller
     if session.backend.is_server and recorder_for(session).admit_own_insert():
         old = expect_step(caller, expected)

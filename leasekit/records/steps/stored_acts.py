@@ -1,7 +1,8 @@
 """Find the acts among the stored steps, including those that have no mark of the replay rule.
 
-A migrated step has a mark only under `require_replay`, and never if it is repeatable. The
-history shows which calls were running when an unmarked step began, and only those can enclose it.
+A step that was migrated from an earlier format can lack its mark, and so does not say which calls
+enclose it. The history then shows which calls were running when the step began, and only those can
+enclose it.
 """
 
 from collections import defaultdict
@@ -14,7 +15,7 @@ from leasekit.records.steps.stored_format import ANY_SAVER, ANY_STEP, Act, Bound
 
 
 def read_acts(session: Session | None, name: str, steps: Mapping[str, BoundStep]) -> dict[str, Act]:
-    """Return the mark of each act among a name's steps, or else one that stands in for it."""
+    """Return the mark of each act among a name's steps. Make one up for an act that has none."""
     called = ((step, each.binding.act) for step, each in steps.items() if each.state != "cleared")
     unmarked = [step for step, each in steps.items() if each.is_unmarked() and not each.may_repeat]
     return {step: act for step, act in called if act} | mark(session, name, steps, unmarked)
@@ -23,7 +24,7 @@ def read_acts(session: Session | None, name: str, steps: Mapping[str, BoundStep]
 def mark(
     session: Session | None, name: str, steps: Mapping[str, BoundStep], unmarked: Collection[str]
 ) -> dict[str, Act]:
-    """Return a mark for some of the steps. Without a session, the history is not read."""
+    """Make up a mark for each of the `unmarked` steps. Without a session, read no history."""
     enclosing = _read_enclosing(session, name, steps) if session and unmarked else {}
     return {step: Act([*enclosing.get(step, [ANY_STEP]), ANY_SAVER], None, ()) for step in unmarked}
 
@@ -31,10 +32,11 @@ def mark(
 def _read_enclosing(
     session: Session, name: str, steps: Mapping[str, BoundStep]
 ) -> dict[str, list[str]]:
-    """Return what can enclose each step in the history.
+    """Return, for each step in the history, the calls that were running when it began.
 
-    A step that is not done can run again, and must not be stopped for a call that was only
-    parallel. It therefore counts as ANY_STEP.
+    A running call that is not done appears as ANY_STEP instead of its digest. It will run again,
+    and if it was only parallel to the step, the rule would otherwise stop it for not reaching that
+    step.
     """
     if not recorder_for(session).is_enabled:
         return {}

@@ -1,4 +1,4 @@
-"""The state transitions of one step, as pure functions.
+"""The state transitions of one step, as pure functions. `Effect` describes the states.
 
     begin                              new, cleared or forgotten -> open
     record, or resolve with a result   open or cleared -> done
@@ -6,25 +6,17 @@
     owe                                new, cleared or forgotten -> open
     accept, or waive                   open without a call -> cleared
 
-The result of a step changes again in two cases. An operator can supply a missing result, and
-correct it. If the result is missing and the step may be repeated, `resolve` or `retry` can instead
-clear it.
+The first three rows make an effect happen at most once. `begin` is fenced, so a stale worker cannot
+start a call. `record` and `withdraw` state facts about a call that was made, so any worker can
+apply them. `resolve` and `accept` are an operator's; see `resolutions`.
 
-A step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
-`add_positions` notes its use of LangGraph, and `accept` ends a conflict. For the replay rule,
-the binding has an `Act`, which `note_departure`, `clear_departure`, `detach_act`,
-`discard_refusal` and `accept` change.
+The result of a done step changes in only two cases. An operator can supply a missing result, and
+correct the one supplied. If the result is missing and the step may be repeated, `resolve` or
+`retry` can instead clear the step. `forget` deletes a step or, if it was ever resolved, keeps its
+attempt number in a forgotten row.
 
-`resolve` and `withdraw` leave an owed step open, but without a call, so that `begin` can start one.
-`owe_provisionally` applies to a running call, in case its attempt crashes, and `waive` undoes that.
-
-The step of a model's call is the only one whose result can be replaced: by `begin`, if `recording`
-has found it outdated, or by `discard_reply`. `record_reply` stores that result.
-
-`begin`, `waive`, `note_conflict`, `record_reply`, `inherit` and the notes of a departure
-are fenced, and so is `owe` unless its call has the open intent. The others state facts about a
-call, so any worker can apply them.
-`forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
+The other sections keep a retry from omitting a call. `leasekit.agents.replay.stored_calls` has the
+transitions that only agents need.
 """
 
 from leasekit.records.jobs import transitions as job_transitions
@@ -34,6 +26,8 @@ from leasekit.records.leases.rules import loss_error
 from leasekit.records.steps.model import OWED_ERROR, Call, Caller, Effect, StepRecord, binding_of
 from leasekit.records.steps.stored_format import Act, Binding, Refusal
 from leases import Lease
+
+# ---- At most once
 
 
 def is_current(stored: StepRecord, caller: Caller) -> bool:
@@ -78,39 +72,6 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     return stored._replace(effect=intent.as_owed(is_provisional=True) if call.is_owed else intent)
 
 
-def note_departure(stored: StepRecord, now: int, *, caller: Caller, act: Act) -> StepRecord:
-    """Note that the caller has skipped `act.skipped`. The rest of `act` marks an unmarked step."""
-    effect = stored.effect
-    if not (effect and _is_latest(stored, caller)) or (effect.act and effect.act.is_accepted):
-        return stored
-    noted = (effect.act or act)._replace(departure_epoch=caller.epoch, skipped=act.skipped)
-    return stored._replace(effect=effect.with_act(noted))
-
-
-def clear_departure(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
-    """Note that the caller has reached an act that was skipped. What is accepted stays so."""
-    effect = stored.effect
-    if not (effect and effect.act and is_current(stored, caller)):
-        return stored
-    return stored._replace(effect=effect.with_act(effect.act._replace(departure_epoch=0)))
-
-
-def detach_act(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
-    """Note that the call around an act has returned without it, and so cannot stand for it."""
-    effect = stored.effect
-    if not (effect and effect.act and _is_latest(stored, caller)):
-        return stored
-    return stored._replace(effect=effect.with_act(effect.act._replace(enclosing=[])))
-
-
-def discard_refusal(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
-    """Keep a retry from replaying a refusal, which can be why the caller has failed."""
-    effect = stored.effect
-    if not (effect and effect.act and _is_latest(stored, caller)):
-        return stored
-    return stored._replace(effect=effect.with_act(effect.act._replace(refusal=None)))
-
-
 def _new_intent(effect: Effect | None, call: Call) -> Effect:
     attempt = effect.attempt + 1 if effect else 1
     return Effect(
@@ -141,31 +102,36 @@ def bind(effect: Effect | None, call: Call) -> Binding:
 
 def record(stored: StepRecord, now: int, *, intent: Effect, result: JobResult) -> StepRecord:
     """Record a result, unless the step has one or `intent` belongs to a job that was forgotten."""
-    effect, binding = stored.effect, intent.binding
+    effect = stored.effect
     if effect is None or effect.key != intent.key or effect.state in ("done", "forgotten"):
         return stored
     if effect.call_id == intent.call_id and binding_of(effect).is_owed:
-        effect = effect._replace(may_repeat=intent.may_repeat)
-    if binding and effect.binding:  # after `resolve`, a later intent can have other arguments
-        bound = effect.binding._replace(digests=binding.digests, details=binding.details)
-        effect = effect._replace(binding=bound)
-    if binding and binding.has_unplaced_acts:
-        effect = effect.with_hidden_acts()
-    new = stored._replace(effect=effect.with_result(result))
+        effect = effect._replace(may_repeat=intent.may_repeat)  # which `as_owed` has cleared
+    new = stored._replace(effect=_keep_binding(effect, intent).with_result(result))
+    # A late result lets a job continue that has stopped at the open intent.
     is_unknown = stored.job is not None and stored.job.state == "unknown"
     if is_unknown or (effect.was_reported and effect.state == "open"):
         return update_job(new, now, job_transitions.resume)
     return new
 
 
+def _keep_binding(effect: Effect, intent: Effect) -> Effect:
+    """Return the row with what a replay must know about the call whose result is recorded."""
+    binding = intent.binding
+    if binding and effect.binding:  # after `resolve`, a later intent can have other arguments
+        bound = effect.binding._replace(digests=binding.digests, details=binding.details)
+        effect = effect._replace(binding=bound)
+    return effect.with_hidden_acts() if binding and binding.has_unplaced_acts else effect
+
+
 def withdraw(
     stored: StepRecord, now: int, *, call: Call, refusal: Refusal | None = None
 ) -> StepRecord:
-    """Clear the intent of a call that had no effect, unless another call may have had one."""
+    """Clear the intent of a call that had no effect, unless an earlier call may have had one."""
     effect = stored.effect
     if effect is None or not effect.is_open_intent_of(call):
         return stored
-    if effect.first_open_attempt != effect.attempt:
+    if effect.first_open_attempt != effect.attempt:  # an earlier call is still open
         return stored
     if refusal and effect.binding:
         effect = effect._replace(binding=effect.binding.with_refusal(refusal))
@@ -173,15 +139,28 @@ def withdraw(
         effect = effect.with_act(call.act)
     if call.has_hidden_acts:
         effect = effect.with_hidden_acts()
-    if effect.is_provisional():
+    if effect.is_provisional():  # the work still needs the call
         return stored._replace(effect=effect.without_call())
-    # This grants no attempts, or a job whose calls always end in this way might run forever.
+    # Unlike `resume`, `reopen` grants no attempts, or a job that is always refused would never end.
     new = stored._replace(effect=effect._replace(state="cleared"))
     return update_job(new, now, job_transitions.reopen)
 
 
+def update_job(stored: StepRecord, now: int, transition: Transition) -> StepRecord:
+    """Apply a transition to the step's job, unless another open intent still holds the job up."""
+    if stored.job is None or stored.has_other_intent:
+        return stored
+    return stored._replace(job=transition(stored.job._replace(open_intent=OpenIntent.NONE), now))
+
+
+# ---- Owed steps; see `leasekit.holds.effects.call_site`
+
+
 def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
-    """Keep the work from finishing until a step that has no result is called again."""
+    """Store a step as owed, so that the work cannot finish until the step is called again.
+
+    A stale caller can do that only if its own call has the open intent.
+    """
     effect = stored.effect
     if not (_is_latest(stored, call.caller) or _holds_up_work(stored, call)):
         return stored
@@ -193,11 +172,11 @@ def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
 
 
 def owe_provisionally(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
-    """Make the open intent of a call owed, so that it stays so if its attempt ends abruptly."""
+    """Store a running call's step as owed, in case its attempt crashes. `waive` undoes that."""
     effect = stored.effect
     if effect is None or not _holds_up_work(stored, call):
         return stored
-    if call.may_repeat and binding_of(effect).is_owed:  # `waive` would undo that
+    if call.may_repeat and binding_of(effect).is_owed:  # `waive` would undo an earlier `owe` too
         return stored
     return stored._replace(effect=effect.as_owed(is_provisional=True))
 
@@ -209,7 +188,8 @@ def waive(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
         return stored
     if not _is_latest(stored, call.caller):
         return stored
-    # An unknown outcome stops the work anyway, and `resolve --again` must then lead to a call.
+    # A step with an unknown outcome stops the work anyway. It stays owed, so that the work makes
+    # the call after `resolve --again`, instead of skipping it.
     is_unknown = effect.has_open_call() and not call.may_repeat
     waived = effect._replace(
         state="cleared" if effect.lacks_call() else "open",
@@ -228,7 +208,7 @@ def _holds_up_work(stored: StepRecord, call: Call) -> bool:
 
 
 def has_completed(stored: StepRecord) -> bool:
-    """Whether the job or the hold has completed."""
+    """Return whether the job or the hold has completed."""
     return stored.lease.result is not None or (stored.job is not None and stored.job.is_done())
 
 
@@ -239,8 +219,43 @@ def _is_latest(stored: StepRecord, caller: Caller) -> bool:
     return is_current(stored, caller)
 
 
-def update_job(stored: StepRecord, now: int, transition: Transition) -> StepRecord:
-    """Apply a transition to the job of a step that was just settled, if it was the last one."""
-    if stored.job is None or stored.has_other_intent:
+# ---- The marks of the replay rule; see `leasekit.holds.effects.replay_rule`
+
+
+def note_departure(stored: StepRecord, now: int, *, caller: Caller, act: Act) -> StepRecord:
+    """Store that the caller has skipped the steps of `act.skipped`, of which this is the last.
+
+    If the step has no mark yet, `act` becomes its mark.
+    """
+    effect = stored.effect
+    if not (effect and _is_latest(stored, caller)) or (effect.act and effect.act.is_accepted):
         return stored
-    return stored._replace(job=transition(stored.job._replace(open_intent=OpenIntent.NONE), now))
+    noted = (effect.act or act)._replace(departure_epoch=caller.epoch, skipped=act.skipped)
+    return stored._replace(effect=effect.with_act(noted))
+
+
+def clear_departure(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
+    """Undo `note_departure`, because the caller has reached the step. An acceptance remains."""
+    effect = stored.effect
+    if not (effect and effect.act and is_current(stored, caller)):
+        return stored
+    return stored._replace(effect=effect.with_act(effect.act._replace(departure_epoch=0)))
+
+
+def detach_act(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
+    """Forget what encloses an act, because the enclosing call has returned without making it.
+
+    A replay of that call then no longer counts as reaching the act.
+    """
+    effect = stored.effect
+    if not (effect and effect.act and _is_latest(stored, caller)):
+        return stored
+    return stored._replace(effect=effect.with_act(effect.act._replace(enclosing=[])))
+
+
+def discard_refusal(stored: StepRecord, now: int, *, caller: Caller) -> StepRecord:
+    """Drop a stored `NotPerformed`, so that a retry calls the function instead of replaying it."""
+    effect = stored.effect
+    if not (effect and effect.act and _is_latest(stored, caller)):
+        return stored
+    return stored._replace(effect=effect.with_act(effect.act._replace(refusal=None)))
