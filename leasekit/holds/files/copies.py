@@ -40,7 +40,8 @@ LOCK_FILE_NAME: Final = ".gitignore"  # also hides the directory from Git
 BASE_SUFFIX: Final = ".begun"
 KEEP_NEWEST: Final = 10  # unpublished copies that are kept regardless of their age
 RETENTION_SECONDS: Final = 30 * 24 * 60 * 60  # for the other unpublished copies
-EMPTY_SECONDS: Final = 24 * 60 * 60  # a younger empty directory can be that of a starting edit
+# An empty directory is removed at this age. A newer one may belong to an edit that is starting.
+EMPTY_SECONDS: Final = 24 * 60 * 60
 
 
 def lock_directory(directory: str | Path) -> IO[bytes]:
@@ -116,13 +117,17 @@ def sync(copy: Path, file: str) -> None:
 
 
 def remove_if_empty(directory: str) -> None:
-    """Finish removing a directory. On NFS, its deleted lock file stays there until it is closed."""
+    """Remove a directory if it is empty, and ignore any error.
+
+    On NFS, a deleted file stays in its directory until it is closed. `rmtree` therefore cannot
+    remove a directory while the lock file is open, and this call finishes the removal afterwards.
+    """
     with suppress_errors(OSError):
         os.rmdir(directory)
 
 
 def mark_redundant(copy: Path, file: str) -> None:
-    """Record that the file has had this copy's content, so it is not reported as unpublished."""
+    """Keep later edits from reporting a copy as unpublished, because `file` has had its content."""
     base = base_path(copy, file)
     directory = base.parent.with_name("published")  # counts as a second base version
     with suppress_errors(OSError):  # at worst, later edits report the copy
@@ -131,10 +136,11 @@ def mark_redundant(copy: Path, file: str) -> None:
 
 
 def _find_unpublished(directory: str, file: str) -> dict[bytes, Path]:
-    """Return, by digest, the versions in `directory` that differ from `file` and their bases.
+    """Return the copies in `directory` that have unpublished changes, keyed by their digests.
 
-    One that cannot be read has the key UNREADABLE. Raise BlockingIOError if a file is open for
-    writing, and OSError if the directory cannot be listed.
+    Such a copy is not empty, and differs from both `file` and the base versions. A copy that cannot
+    be read has the key UNREADABLE. Raise BlockingIOError if a copy is open for writing, and OSError
+    if the directory cannot be listed.
     """
     paths = [path for path in _list_tree(Path(directory)) if path.name != LOCK_FILE_NAME]
     digests = {path: file_digest(path, check_writers=True) for path in sorted(paths, reverse=True)}
@@ -153,7 +159,7 @@ def _find_unpublished(directory: str, file: str) -> dict[bytes, Path]:
 
 
 def _list_tree(directory: Path) -> Iterator[Path]:
-    """Like `rglob("*")`, which would skip what it cannot list."""
+    """Yield every path under `directory`. Unlike `rglob`, raise OSError if a listing fails."""
     for path in directory.iterdir():
         yield path
         if stat.S_ISDIR(path.lstat().st_mode):
@@ -163,9 +169,9 @@ def _list_tree(directory: Path) -> Iterator[Path]:
 def prune_unpublished(file: str, *, keep: Path | None = None) -> list[Path]:
     """Remove obsolete staging directories, and return the unpublished copies, newest first.
 
-    Identical copies are kept once. Those beyond KEEP_NEWEST are removed after RETENTION_SECONDS.
-    Directories that are in use are skipped. The copy `keep` is never removed, and neither is one
-    that cannot be read.
+    Of identical copies, only the newest is kept. Copies beyond the KEEP_NEWEST newest are removed
+    after RETENTION_SECONDS. Directories that are in use are skipped. The copy `keep` is never
+    removed, and neither is a copy that cannot be read.
     """
     kept = dict[bytes, Path]()
     for directory in sorted(list_staging_dirs(file, "edit"), reverse=True):
@@ -185,7 +191,7 @@ def prune_unpublished(file: str, *, keep: Path | None = None) -> list[Path]:
                     continue
                 versions = _find_unpublished(directory, file)
                 if unreadable := versions.pop(UNREADABLE, None):
-                    versions[bytes(unreadable)] = unreadable  # it equals no other copy
+                    versions[bytes(unreadable)] = unreadable  # by path: the content is unknown
                 is_old = len(kept) >= KEEP_NEWEST and _is_older(directory, RETENTION_SECONDS)
                 is_kept = unreadable or (keep is not None and keep.parent == Path(directory))
                 if not is_kept and (is_old or versions.keys() <= kept.keys()):

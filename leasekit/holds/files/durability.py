@@ -15,7 +15,7 @@ REFUSED: Final = *UNSUPPORTED_SYNC, errno.ENOSYS, errno.EACCES, errno.EPERM
 def syncing(path: str | Path) -> Iterator[None]:
     """Sync a file or directory after the block.
 
-    It is opened first, because the block may remove the permission to read it.
+    The path is opened before the block, which may remove the permission to read it.
     """
     if os.name == "nt" and os.path.isdir(path):  # Windows cannot open a directory
         yield
@@ -26,9 +26,11 @@ def syncing(path: str | Path) -> Iterator[None]:
 
 
 def sync_where_possible(*paths: str | Path) -> None:
-    """Sync files and directories. Raise OSError only if a file's content may not be stored.
+    """Sync files and directories, and skip those that cannot be synced.
 
-    A user may be unable to open a directory, and some file systems cannot sync one, or any file.
+    Any error for a directory is ignored, because a user may be unable to open it, and some file
+    systems cannot sync directories. For a file, only the errors in REFUSED are ignored, which mean
+    that syncing is unsupported or not permitted. Any other OSError is raised.
     """
     for path in paths:
         try:

@@ -126,7 +126,10 @@ class HeldCopy(Held):
     input: Path
 
     def __getstate__(self) -> dict[str, object]:
-        """Leave out the callback, which leads to a connection, so that dill can pickle the rest."""
+        """Return the attributes to pickle, for a process pool that uses dill.
+
+        `_end_limit` is left out, because it refers indirectly to a database connection.
+        """
         return {name: value for name, value in vars(self).items() if name != "_end_limit"}
 
 
@@ -135,8 +138,10 @@ class StagedEdit(StagedFile):
 
     argument_name = "file"
     staging_kind = "edit"
-    is_merge = False  # set by --end, where the user's own copy also has the changes
-    _is_replaced = False  # not so after publishing a copy that has no changes
+    # True for `leases edit --end`. The user's own copy then has the changes too, so the staged copy
+    # need not be kept after a failure.
+    is_merge = False
+    _is_replaced = False  # stays False if publishing finds nothing to change
     _lock_file: IO[bytes] | None = None  # protects the staging directory from pruning
     _reported_copy: Path | None = None  # already named in a Changed exception
 
@@ -146,20 +151,27 @@ class StagedEdit(StagedFile):
         self._reported_copy = None
         super().stage(client, check_work=check_work)
         self._lock_file = copies.lock_directory(self.staging_dir)
-        if not self.is_merge:  # whose work is done, and was checked by --begin
+        if not self.is_merge:  # --begin has made this check, before the user's work
             self.check_can_detect_writes()
         self.input = copies.create(self.path, self.file)
         self._base_digest = require_digest(self.input)
 
     def check_can_detect_writes(self) -> None:
-        """Raise OSError if the edit could lose another write. Lock the staging directory first."""
+        """Raise OSError if publishing could overwrite another process's write without noticing.
+
+        The caller must have locked the staging directory, in which this method tries an exchange.
+        """
         with suppress(FileNotFoundError), open(self.file, "rb") as file:
-            has_writer(file)
+            has_writer(file)  # raises PermissionError if this process cannot detect writers
         if not (self._has_database or can_exchange(self.staging_dir)):
             raise OSError(errno.ENOTSUP, NO_EXCHANGE, self.file)
 
     def _check_turn(self) -> None:
-        """Raise an exception unless a lease keeps other edits from racing with a plain rename."""
+        """Raise an exception unless this edit still holds the file's lease.
+
+        This precedes the plain rename on a file system without an atomic exchange. Only the lease
+        then keeps two edits from overwriting each other.
+        """
         if not self.client:
             raise OSError(errno.ENOTSUP, NO_EXCHANGE, self.file)
         self.confirm_lease()
@@ -205,7 +217,7 @@ class StagedEdit(StagedFile):
         self._is_replaced = True
 
     def published_name(self) -> str:
-        """Return the file's name if this edit has replaced the file, and otherwise nothing."""
+        """Return the file's name if this edit has replaced it, and otherwise an empty string."""
         return super().published_name() if self._is_replaced else ""
 
     def set_aside(self) -> str:
@@ -228,11 +240,12 @@ class StagedEdit(StagedFile):
         if self.client:
             self.client.release()  # early, because comparing the remaining copies can be slow
         if copy:
-            self._sync_if_changed(copy)  # first, because pruning removes an older, identical one
+            # Sync this copy first, because pruning may remove an older, identical copy.
+            self._sync_if_changed(copy)
         self._report_unpublished()
 
     def _sync_if_changed(self, copy: Path) -> None:
-        """Prepare this edit's unpublished copy for --end. A published one needs no such syncs."""
+        """Sync an unpublished copy and its base, so that --end can merge them after a power cut."""
         with suppress_errors(OSError):  # the edit has already failed, and that error matters more
             if copy.is_file() and file_digest(copy) != file_digest(self.file):
                 copies.sync(copy, self.file)
@@ -249,7 +262,7 @@ class StagedEdit(StagedFile):
 
 
 class EditStopRecord(StopRecord):
-    """The record of an edit, which can still be published after a takeover."""
+    """Why an edit must stop. It ignores a lost lease, because the edit can still be published."""
 
     def cancel(self, reason: Exception) -> None:
         """Stop the edit only for an explicit cancellation or the time limit."""

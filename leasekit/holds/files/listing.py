@@ -1,9 +1,10 @@
 """Find the staging directories in a large folder without listing it for every job.
 
-The fence needs every staging directory whose `mkdir` returned before the listing step began. Linux
-queues an inotify event before `mkdir` or `rename` returns, so one listing plus all later events
-gives that set. Other holders need not cooperate. Whenever an event may have been missed, the index
-is discarded and the folder is listed.
+To fence off earlier holders, `StagedFile.list_earlier_dirs` must find every staging directory whose
+`mkdir` returned before that call. Linux queues an inotify event before `mkdir` or `rename` returns,
+so one listing plus all later events gives that set. `StagingIndex` keeps it, and other holders need
+not cooperate. Whenever an event may have been missed, the index is discarded and the folder is
+listed.
 
 Only a queue worker keeps an index. It still lists the folder for each job in these cases:
 
@@ -61,7 +62,7 @@ class StagingIndex:
 
     def __init__(self) -> None:
         self._inotify: FileIO | None = None
-        self._large: set[FolderId] = set()  # watched from their next lookup on
+        self._large: set[FolderId] = set()  # large folders; the next lookup of each watches it
         self._watches: dict[FolderId, int] = {}
         self._names: dict[int, set[str]] = {}  # by watch descriptor
         self._pid = os.getpid()

@@ -17,13 +17,14 @@ INVALID_ON_WINDOWS: Final = (
 
 WAL_MAGIC: Final = b"\x37\x7f\x06\x82", b"\x37\x7f\x06\x83"  # the start of a SQLite WAL
 
-# `pathlib` reduces the two slashes to one. A single letter is a drive of Windows.
+# Matches the start of a URL. One slash is enough, because `pathlib` turns "s3://" into "s3:/". The
+# scheme needs two characters, because a single letter is a Windows drive.
 URL_SCHEME: Final = r"([A-Za-z][A-Za-z0-9+.-]+):[/\\]"
 
 
 def to_local_path(output: str | os.PathLike[str], argument: str) -> str:
     """Return a path as text, and refuse a URL. Errors refer to it as `argument`."""
-    # Not `fspath`, with which a cloud library's path object can download the file to a cache.
+    # Use `str` here, because `os.fspath` can make a cloud library's path object download the file.
     url = re.match(URL_SCHEME, str(output))
     if url and not os.path.isdir(url[0]):
         raise ValueError(
@@ -73,7 +74,11 @@ def check_directory(directory: str) -> None:
 
 
 def describe_wal(*paths: str | os.PathLike[str]) -> str:
-    """Return an error's text if one of the files is a SQLite database with commits in its WAL."""
+    """Return an error message if one of the files has a non-empty SQLite WAL, and otherwise "".
+
+    The WAL can contain commits that the database file lacks, so that file must not be published or
+    replaced by itself.
+    """
     for path in paths:
         if _is_wal(wal := f"{path}-wal"):
             return (
@@ -84,7 +89,11 @@ def describe_wal(*paths: str | os.PathLike[str]) -> str:
 
 
 def _is_wal(path: str) -> bool:
-    """An unrelated file can have such a name too. SQLite locks no WAL, so closing one is safe."""
+    """Return whether a file starts with a WAL's header. An unrelated file can be named `*-wal` too.
+
+    Closing a file drops all of this process's POSIX locks on it. That is harmless here, because
+    SQLite takes no lock on a WAL file.
+    """
     with suppress(FileNotFoundError):
         if os.path.isfile(path):
             with open(path, "rb") as file:

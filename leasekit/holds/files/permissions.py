@@ -61,7 +61,7 @@ def copy_permissions(path: str | Path, file: str) -> None:
 
 
 def _has_acl(file: str) -> bool:
-    """Ask the C library, because Python cannot."""
+    """Return whether a file has an ACL. The caller has no `os.listxattr`, so this uses libc."""
     with suppress_errors(OSError):
         if sys.platform == "linux":
             return call_libc("getxattr", os.fsencode(file), ACL_ATTRIBUTE.encode(), None, 0) > 0

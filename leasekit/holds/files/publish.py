@@ -5,10 +5,15 @@ its holder is paused. Each holder therefore publishes by renaming the file out o
 own, next to the target. A new holder removes the directories of earlier holders, so a stale
 worker's rename fails because its source is gone.
 
-The work knows the path of its *staging directory*, and can create it again. The file therefore
-passes through a second one, the *fence directory*, which only this module creates. The two have
-names of the same form, so that a holder of any release removes both. A name must never be reused,
-so it contains the time and random bits.
+The work writes in a *staging directory*. That alone is no fence, because stale work can create the
+directory again after its successor has removed it:
+
+    held.output.parent.mkdir(exist_ok=True)
+    held.output.write_text(report)
+
+The file therefore passes through a second directory, the *fence directory*, which only this module
+creates. The two have names of the same form, so that a holder of any release removes both. A name
+must never be reused, so it contains the time and random bits.
 
 Before the work starts, a holder does the following:
 
@@ -55,7 +60,7 @@ FENCE_SUFFIX: Final = "_"  # replaces the last digit of the token
 # Windows refuses to replace an open file. On POSIX, a PermissionError is not transient.
 RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
 RENAME_RETRY_SECONDS: Final = 0.1
-# What NFS, FUSE and macOS create by themselves.
+# Files that NFS, FUSE and macOS create by themselves. They may be left beside the output.
 SYSTEM_FILE: Final = r"\.(nfs|fuse_hidden)[0-9a-fA-F]+|\._.*|\.DS_Store"
 
 
@@ -101,7 +106,7 @@ class StagedFile:
         self._fence_descriptor: int | None = None
         self._close_fence: Callable[[], object] = lambda: None
         self._source = Path()  # `path`, until publishing has moved the output to `_fence_dir`
-        self._file_version: tuple[int, int] | None = None  # from before the work
+        self._file_version: tuple[int, int] | None = None  # of the target, before the work began
         self._earlier_dirs: list[str] = []
         self._preserved_dir = ""  # the directory with the only copy of finished work
 
@@ -111,7 +116,7 @@ class StagedFile:
         return Path(self.staging_dir, self._name)
 
     def published_name(self) -> str:
-        """Return the file's name if this holder has replaced the file, and otherwise nothing."""
+        """Return the file's name if this holder has replaced it, and otherwise an empty string."""
         return self._name if self.published else ""
 
     def stage(self, client: LeaseClient | None, *, check_work: Callable[[], None]) -> None:
@@ -197,6 +202,11 @@ class StagedFile:
         self._remove_own_dirs()
 
     def _refuse_cleaned_output(self) -> NoReturn:
+        """Raise the error for a fence directory that has disappeared.
+
+        If a newer holder or `cancel` may have removed it, the error is LeaseLost. Otherwise another
+        program, such as `git clean`, has removed it, and perhaps a part of the output too.
+        """
         if self._was_fenced_off() or {*list_staging_dirs(self.file)} - {self.staging_dir}:
             self._raise_loss()
         self._refuse(
@@ -206,7 +216,10 @@ class StagedFile:
         )
 
     def _refuse_other_files(self) -> None:
-        """Raise ValueError if a part of the output, or of the file, may be in another file."""
+        """Raise ValueError if the target has a non-empty WAL, or the output has files beside it.
+
+        A rename replaces only one file, so it would separate that file from the rest of its data.
+        """
         if problem := describe_wal(self.file):
             self._refuse(ValueError, problem)
         names = sorted({*os.listdir(self.staging_dir)} - {self._name})
@@ -223,9 +236,10 @@ class StagedFile:
         raise mark_final(kind(f"{self.set_aside()}{self.file!r} was not replaced: {problem}"))
 
     def set_aside(self) -> str:
-        """Keep what the work has written, if anything. Return the start of a message about it.
+        """Move the staging directory to `.NAME.kept-refused`, to keep an output that was refused.
 
-        This replaces what was set aside before, or a recurring mistake would fill the disk.
+        Return the start of an error message that says where the output is, or "" if the work wrote
+        nothing. The previous refused output is deleted, or a recurring mistake would fill the disk.
         """
         kept = staging_path(self.file, "refused", "kept")
         try:
@@ -242,7 +256,7 @@ class StagedFile:
         return f"output kept in {kept!r}; "
 
     def replace(self) -> None:
-        """Replace the file with the output; on failure, keep the output and name it."""
+        """Replace the file with the output. On failure, keep the output and report its path."""
         if self._source == self.path:  # not yet in the fence directory
             self._refuse_other_files()
         try:
@@ -260,9 +274,12 @@ class StagedFile:
             raise type(error)(error.errno, message, self.file, winerror) from error
 
     def _was_fenced_off(self) -> bool:
-        """Return whether a holder has removed the fence directory, which renames it first.
+        """Return whether a newer holder or `cancel` has removed the fence directory.
 
-        Only Linux keeps the last name of a directory. Elsewhere, assume so if the file has changed.
+        Both use `remove_staging_dir`, which first adds REMOVED_SUFFIX to the name, whereas a
+        cleanup such as `git clean` only deletes. On Linux, /proc shows the last name of a deleted
+        directory that is still open. Elsewhere, return whether the target has changed since the
+        work began.
         """
         if self._fence_descriptor is not None:
             with suppress_errors(OSError):
@@ -335,14 +352,23 @@ class StagedFile:
             self._remove_own_dirs()
 
     def _warn_if_successor_left_no_file(self) -> None:
-        """No fence stops stale work that deletes the target itself, and only it can notice."""
+        """Warn if this holder was superseded, its successor has finished, and the file is missing.
+
+        Stale work may have deleted the file that the successor published:
+
+            with hold("report", output="report.md") as held:
+                ...  # a long pause, during which another worker takes over and publishes
+                os.remove("report.md")
+
+        No fence prevents that, and only the stale worker is still running to notice it.
+        """
         if self.client is None or self._fence_descriptor is None:  # also after `_remove_own_dirs`
             return
         if not self._was_fenced_off() or _exists(self.file):
             return
         if _exists(self._directory) and {*list_staging_dirs(self.file)} - {self.staging_dir}:
             return  # the successor is still working
-        # `cancel` also removes the directories, but leaves the epoch of the file alone.
+        # `cancel` also removes the directories, but only a takeover raises the file's epoch.
         if self.client.describe_loss().current > self.client.lease.epoch:
             self.warn(
                 f"{self.file!r} does not exist, although another worker took it over; if that "
@@ -418,7 +444,7 @@ def _exists(path: str | Path) -> bool:
 
 
 def _read_version(path: str | Path) -> tuple[int, int] | None:
-    """Return a value that changes if a file is replaced, or None. Raise any error but absence."""
+    """Return a file's inode and modification time, or None if it is missing. Raise other errors."""
     try:
         status = os.stat(path)
     except FileNotFoundError, NotADirectoryError:

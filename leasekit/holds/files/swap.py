@@ -70,9 +70,9 @@ def replace_if_unchanged(
                 check_turn()
                 if (actual_digest := file_digest(file, check_writers=True)) == expected_digest:
                     os.replace(new, file)
-                    return ""  # which leaves no old file to compare
+                    return ""  # a plain rename leaves no old file to compare again
             else:
-                actual_digest = file_digest(new, check_writers=True)  # which names the old file
+                actual_digest = file_digest(new, check_writers=True)  # `new` is now the old file
                 if actual_digest == expected_digest:
                     return ""
                 if not exchange(new, file):  # undo
@@ -115,7 +115,10 @@ def file_digest(path: str | Path, *, check_writers: bool = False) -> bytes:
 
 
 def require_digest(path: str | Path) -> bytes:
-    """Like `file_digest`, but raise OSError for an unreadable file, which would equal any other."""
+    """Like `file_digest`, but raise OSError for an unreadable file.
+
+    Otherwise two unreadable files would both have the digest UNREADABLE, and seem to be equal.
+    """
     if (digest := file_digest(path)) == UNREADABLE:
         raise OSError(errno.EIO, "cannot read the file", str(path))
     return digest
@@ -131,13 +134,15 @@ def exchange(new: str, file: str) -> bool:
             rename = partial(libc.syscall, ctypes.c_long(number))
     if rename and rename(0, os.fsencode(new), 0, os.fsencode(file), SWAP) == 0:
         return True
-    if rename and ctypes.get_errno() == errno.ENOENT:  # no fallback: it may have been recreated
+    # The file was deleted. Returning False would lead to a plain rename, which could overwrite a
+    # file that another process has created since.
+    if rename and ctypes.get_errno() == errno.ENOENT:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), file)
     return False
 
 
 def can_exchange(directory: str) -> bool:
-    """Try an exchange in an empty directory."""
+    """Return whether `exchange` works in `directory`, by trying it on two temporary files."""
     first, second = Path(directory, "first"), Path(directory, "second")
     try:
         # `Path.touch` leaks its descriptor if a signal handler raises an exception.
