@@ -35,7 +35,8 @@ from leases import LARGEST, Lease, LeaseLost, suppress_errors
 # Durations, as fractions of the TTL.
 RENEWAL_FRACTION: Final = 1 / 3
 RETRY_FRACTION: Final = 1 / 20
-POLL_FRACTION: Final = 1 / 12  # the thread polls for new leases, so a short job never wakes it
+# The thread polls for new leases at this interval, so starting a short job need not wake it.
+POLL_FRACTION: Final = 1 / 12
 LOCK_TIMEOUT_FRACTION: Final = 1 / 4  # the longest that a blocked lease delays the others
 
 MAX_LOCK_TIMEOUT_SECONDS: Final = 1.0  # `close` has to wait for a call that is in progress
@@ -43,13 +44,16 @@ RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError, OverflowError  # anything els
 
 
 class SideWork(Protocol):
-    """Short calls that share the thread and its connection while no renewal is due."""
+    """Short database calls that use the renewal thread and its connection between renewals.
+
+    `WorkerHeartbeat` implements this protocol, to store the progress of running jobs.
+    """
 
     def is_needed(self) -> bool:
-        """Return whether the thread must continue even without a lease."""
+        """Return whether the thread must keep running even if it has no lease to renew."""
 
     def step(self, session: LazySession) -> float:
-        """Make one call at most, and raise no error. Return the seconds until the next."""
+        """Make at most one database call, without raising. Return the seconds until the next."""
 
 
 class _Renewal:
@@ -90,7 +94,7 @@ class _Renewal:
         self._outage.note_error(error)
         if isinstance(error, LeaseLost):
             self.give_up(error)
-        elif is_locked_by_process(self._backend):  # so nobody can take over
+        elif is_locked_by_process(self._backend):  # no worker can take over during that lock
             self._retry_after_expiry = None
             self.client.stop.is_database_unavailable = False
             self.postpone()
@@ -139,7 +143,8 @@ class RenewalScheduler:
         self._is_running = False
         self._thread: threading.Thread | None = None
         timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT_FRACTION)
-        # The thread's own. A longer wait for a connection would delay `held.lost`.
+        # Only the renewal thread uses this session. Connecting is limited to half a TTL, because a
+        # longer wait would delay setting `held.lost`.
         self._session = LazySession(backend, timeout, max_connect_seconds=self._ttl_seconds / 2)
 
     def add(self, *clients: LeaseClient) -> None:
@@ -184,7 +189,10 @@ class RenewalScheduler:
             self._session.close()
 
     def _wait_until_due(self) -> list[_Renewal]:
-        """Return the renewals that are due, longest overdue first, or none to end the thread."""
+        """Wait until renewals are due, and return them, the longest overdue first.
+
+        Run the side work meanwhile. Return an empty list if the thread must end.
+        """
         while not self._closed.is_set():
             with self._lock:
                 self._drop_finished()
@@ -208,8 +216,8 @@ class RenewalScheduler:
     def _renew(self, pending: list[_Renewal]) -> None:
         """Extend all leases whose rows are not locked, and then examine one of the rest.
 
-        The rest are locked or lost. They take turns, one per round, so that any number of blocked
-        leases delays the others by only one lock timeout.
+        Each remaining lease is lost, or its row is locked. Each call examines only the longest
+        overdue of them, so any number of blocked leases delays the others by only one lock timeout.
         """
         try:
             self._renew_batch(pending)
@@ -243,12 +251,12 @@ class RenewalScheduler:
         before they take over. That is too short to claim them one at a time.
         """
         with ExitStack() as locks:
-            # Of two attempts with the same name, one is left for the individual check.
+            # If two attempts have the same name, one stays in `pending` for `_renew_individually`.
             expired = {
                 renewal.client.lease.resource: renewal
                 for renewal in pending
                 if renewal.has_expired()
-                and renewal.client.lease.epoch < LARGEST  # its error must not affect the others
+                and renewal.client.lease.epoch < LARGEST  # an overflow would fail the whole batch
                 and locks.enter_context(renewal.client.try_lock())
             }
             if not expired:
