@@ -69,5 +69,5 @@ def _find_sqlalchemy_adapter(connection: Any) -> Adapter | None:
 
 
 def _is_instance(value: object, module: str, class_name: str) -> bool:
-    """Like `isinstance`. A class that has not been imported can have no instances."""
+    """Like `isinstance`, but return False if the module is not loaded, instead of importing it."""
     return isinstance(value, getattr(sys.modules.get(module), class_name, ()))

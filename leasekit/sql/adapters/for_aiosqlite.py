@@ -35,7 +35,7 @@ class AiosqliteAdapter(Adapter):
         return describe_sqlite(self._connection)
 
     async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
-        """Watch the connection, which cannot be queried without its event loop."""
+        """Watch only whether any transaction is open, because a watch cannot await a query."""
         return TransactionWatch(self.has_transaction)
 
     async def watch_ending(self, ending: Ending, listeners: ExitStack) -> None:

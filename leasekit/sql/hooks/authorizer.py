@@ -18,23 +18,31 @@ from leasekit.sql.hooks.base import MISSING_HOOK
 
 ARGUMENT_COUNT: Final = 5
 
-# Gets an action's code, its two details and its database.
+# Receives the first four arguments of an authorizer: the action code, two details such as a table
+# and a column, and the database's name.
 Listener = Callable[[int, str | None, str | None, str | None], None]
 
 
 class Authorizer:
-    """An installed callback, which only its connection keeps alive.
+    """An authorizer callback that is installed on one connection.
+
+    Only the connection has a strong reference to the callback. A weak reference therefore shows
+    when the connection drops it, which is the only sign that `sqlite3` gives of being closed.
 
     Args:
-        connection: Gets the callback.
-        listener: Gets each action.
+        connection: The connection on which to install the callback.
+        listener: Called for each action that SQLite compiles, unless the user's authorizer denies
+            or ignores it.
         on_release: Called if the connection is closed, or the user sets another authorizer.
     """
 
     def __init__(
         self, connection: sqlite3.Connection, listener: Listener, on_release: Callable[[], None]
     ) -> None:
-        # `max` sends SQLITE_OK and then SQLite's arguments to the generator, and returns the first.
+        # A Python function would lose interrupts, as `_collect` explains, so the callback is built
+        # from `max`. When SQLite calls it, `max` passes SQLITE_OK and then each of SQLite's five
+        # arguments to its key function, which sends them to the generator. All the keys are False,
+        # so `max` returns its first argument, SQLITE_OK.
         collector = _collect(listener)
         next(collector)
         callback: Any = partial(max, sqlite3.SQLITE_OK, key=collector.send)
@@ -45,7 +53,7 @@ class Authorizer:
         self._callback: weakref.ref[Any] | None = weakref.ref(callback, lambda _: on_release())
 
     def expire_statements(self, connection: sqlite3.Connection) -> None:
-        """Make SQLite report the cached statements again."""
+        """Set the callback again, so that SQLite compiles and reports cached statements again."""
         if self._callback:
             connection.set_authorizer(self._callback())
 
@@ -56,7 +64,11 @@ class Authorizer:
 
 
 def _replace(connection: sqlite3.Connection, callback: Any) -> Any:
-    """Set an authorizer and return the previous one, which only the garbage collector shows."""
+    """Set an authorizer, and return the previous one or None.
+
+    `sqlite3` has no getter for it, so compare the objects that the connection refers to before and
+    after the change.
+    """
     before = gc.get_referents(connection)
     connection.set_authorizer(callback)
     after = set(map(id, gc.get_referents(connection)))
@@ -73,10 +85,12 @@ def _call_both(own: Callable[..., int], users: Callable[..., int], *arguments: o
 
 
 def _collect(listener: Listener) -> Generator[bool, Any]:
-    """Pass on the arguments of each call, and let no exception of a signal handler get lost.
+    """Collect the arguments of each callback, which arrive one at a time, and call `listener`.
 
-    `sqlite3` discards a callback's exception. A function can be interrupted before it has entered
-    its `try`, whereas a generator is resumed inside one.
+    This is a generator so that a signal handler's exception, such as KeyboardInterrupt, is not
+    lost. `sqlite3` discards any exception that leaves a callback. A function can be interrupted
+    before it has entered its `try`, whereas a generator is resumed inside one. `_raise_outside`
+    raises the caught exception again once the callback has returned.
     """
     arguments: list[Any] = []
     while True:
@@ -94,7 +108,10 @@ def _collect(listener: Listener) -> Generator[bool, Any]:
 
 
 def _raise_outside(interrupt: BaseException, frame: FrameType | None, *_: object) -> None:
-    """Raise an exception at the first call or return after the callback. That ends the profile."""
+    """Raise `interrupt` at the first call or return outside this module.
+
+    This is a profile function for `sys.setprofile`. Python uninstalls it when it raises.
+    """
     while frame:
         if frame.f_globals is globals():
             return

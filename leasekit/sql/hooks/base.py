@@ -1,4 +1,4 @@
-"""What the hooks of several drivers share."""
+"""Wrap a connection's methods, and find out whether its transaction has written anything."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
@@ -8,7 +8,9 @@ from leasekit.backends.base import LIBPQ_IN_ERROR
 from leasekit.sql.endings import Ending
 from leases import raise_if_interrupt
 
-# PostgreSQL's counters of rows include earlier transactions, so its locks show who has written.
+# The table locks that this backend has taken in order to write. They show whether the open
+# transaction has written. PostgreSQL's row counters cannot, because they include earlier
+# transactions.
 _LOCKS: Final = """
 SELECT FROM pg_catalog.pg_lock_status() AS locks LEFT JOIN pg_catalog.pg_class ON oid = relation
 WHERE pid = pg_backend_pid() AND locktype = 'relation'
@@ -32,11 +34,12 @@ MISSING_HOOK: Final = (
 )
 _NOTHING: Final = nullcontext()
 
-Around = Callable[..., AbstractContextManager[None]]  # takes the arguments of a method
+# Receives the positional arguments of a method, and returns the context in which the method runs.
+Around = Callable[..., AbstractContextManager[None]]
 
 
 class _Wrapper:
-    """Stands in for a method of one object."""
+    """Replaces a method of one object, and calls that method inside the context of `around`."""
 
     def __init__(self, method: Callable[..., Any], around: Around, *, is_own: bool) -> None:
         self.method = method
@@ -66,16 +69,21 @@ def wrap(ending: Ending, target: Any, name: str, around: Around, *, is_async: bo
 
 
 def _unwrap(target: Any, name: str, wrapper: _Wrapper) -> None:
-    """Several transactions can have wrapped the method, and can finish in any order."""
+    """Disable a wrapper, and unlink all disabled wrappers from the method.
+
+    Several transactions can have wrapped the same method, and can finish in any order.
+    """
     wrapper.is_removed = True
     while isinstance(outermost := vars(target).get(name), _Wrapper) and outermost.is_removed:
         if outermost.is_own:
             setattr(target, name, outermost.method)
         else:
             delattr(target, name)
+    # Also unlink those below an active wrapper. In a loop of transactions, each can add its wrapper
+    # before the previous one is removed, so the chain would keep growing.
     outer = outermost
     while isinstance(outer, _Wrapper) and isinstance(inner := outer.method, _Wrapper):
-        if inner.is_removed:  # in a loop, the next transaction's wrapper always covers it
+        if inner.is_removed:
             outer.is_own, outer.method = inner.is_own, inner.method
         else:
             outer = inner
@@ -87,7 +95,7 @@ def has_failed(driver: object) -> bool:
 
 
 def has_row(connection: Any, query: str) -> bool | None:
-    """Run a query on a connection of the DB-API. Return None if it fails."""
+    """Return whether a query on a DB-API connection returns a row, or None if it fails."""
     try:
         with closing(connection.cursor()) as cursor:
             cursor.execute(query)
@@ -100,8 +108,9 @@ def has_row(connection: Any, query: str) -> bool | None:
 def watch_writes(ending: Ending, connection: Any, driver: Any) -> Callable[[], bool]:
     """Return a function that says whether a rollback of the fenced transaction would lose writes.
 
-    `connection` is that of the DB-API, and differs from `driver` if that is asynchronous. SQL that
-    no hook sees can have committed the transaction.
+    The function also checks that the transaction is still open, because SQL that no hook sees can
+    have committed it. `connection` is the DB-API connection, and `driver` is the driver's own. They
+    differ only if SQLAlchemy has wrapped an asynchronous driver.
     """
     if not hasattr(driver, "total_changes"):
         return lambda: (

@@ -1,4 +1,12 @@
-"""The hooks for Django: the methods of its connection that the exit of an `atomic` block calls."""
+"""The hooks for Django, which wrap the connection's methods that end a transaction.
+
+An `atomic` block can roll back without raising an exception:
+
+    with transaction.atomic():
+        fence(connection, held)
+        with suppress(IntegrityError):
+            order.save()  # the error marks the whole block for rollback
+"""
 
 import sys
 from collections.abc import Callable, Iterator
@@ -22,7 +30,8 @@ class DjangoHooks:
         self._connection = connection
         self._is_atomic = connection.in_atomic_block and connection.commit_on_exit
         self._is_requested = False  # whether `set_rollback` has asked for the next rollback
-        self._savepoints: list[str | None] = []  # around the latest `fence` or step
+        # The savepoints that enclose the latest `fence` or step. A rollback to one would undo it.
+        self._savepoints: list[str | None] = []
         self._would_lose_writes = watch_writes(ending, connection.connection, connection.connection)
         self._note_call()
         ending.note_call = self._note_call
@@ -42,6 +51,7 @@ class DjangoHooks:
 
     @contextmanager
     def _roll_back_savepoint(self, savepoint: str = "") -> Iterator[None]:
+        """Report a loss if Django silently rolls back a savepoint around `fence` or a step."""
         is_silent = not (self._is_requested or self._ending.is_new(sys.exception()))
         self._is_requested = False
         if is_silent and savepoint in self._savepoints:
@@ -50,6 +60,7 @@ class DjangoHooks:
 
     @contextmanager
     def _roll_back(self) -> Iterator[None]:
+        """Report a loss if the exit of the outermost `atomic` block rolls back in silence."""
         if self._is_atomic and not (self._is_requested or self._connection.in_atomic_block):
             self._ending.note_failed_commit(sys.exception())
         yield
@@ -57,6 +68,7 @@ class DjangoHooks:
 
     @contextmanager
     def _commit(self) -> Iterator[None]:
+        """Report a commit. After an early commit of a step, also watch the later statements."""
         ending, connection = self._ending, self._connection
         if not connection.in_atomic_block and has_failed(connection.connection):
             ending.note_failed_commit()
@@ -67,7 +79,8 @@ class DjangoHooks:
         was_open = ending.is_open
         ending.note_commit()
         if was_open and ending.suspect_step:
-            connection.execute_wrappers.insert(0, self._execute)  # a user's block pops the last
+            # Insert at the front, because a user's `execute_wrapper` block pops the last item.
+            connection.execute_wrappers.insert(0, self._execute)
             ending.hooks.callback(connection.execute_wrappers.remove, self._execute)
 
     def _execute(self, execute: Callable[..., Any], statement: object, *others: object) -> Any:

@@ -1,7 +1,8 @@
-"""The hooks for psycopg 3, which has no events.
+"""The hooks for psycopg 3, which has no events to listen to.
 
-A `transaction` block has begun before `fence` is called, so its exit cannot be wrapped. It passes
-through the connection's `wait`, as every other command does.
+A `transaction` block has begun before `fence` is called, so it is too late to wrap its `__exit__`.
+However, that exit calls the connection's `wait` method, as every other command does. The hooks
+therefore wrap `wait`, and find out from the stack which command has called it.
 """
 
 import re
@@ -19,7 +20,7 @@ from leasekit.sql.hooks.base import FIND_FENCED_WRITES, FIND_UNFENCED_WRITES, wr
 
 COMMAND: Final = re.compile(rf"(?is){COMMENTS}(?:(COMMIT|END)|ROLLBACK|ABORT)\b(?!.*\bTO\b)")
 
-Command = Literal["commit", "rollback", "exit", ""]  # "exit" is that of a `transaction` block
+Command = Literal["commit", "rollback", "exit", ""]  # "exit" leaves a `transaction` block
 
 
 class PsycopgHooks:
@@ -49,7 +50,15 @@ class PsycopgHooks:
             self._note_end(_find_command(), had_failed=had_failed)
 
     def _note_end(self, command: Command, *, had_failed: bool) -> None:
-        """The server answers the COMMIT of a transaction that has failed with a rollback."""
+        """Report the command that has ended the fenced transaction.
+
+        If the transaction had failed, the server answers COMMIT with a rollback and no error:
+
+            with connection.transaction():
+                fence(connection, held)
+                with suppress(UniqueViolation):
+                    connection.execute("INSERT ...")
+        """
         if had_failed and command in ("commit", "exit"):
             self._ending.note_failed_commit(sys.exception() if command == "exit" else None)
         elif command == "commit":
@@ -58,6 +67,7 @@ class PsycopgHooks:
             self._ending.stop()
 
     def _note_later_command(self, command: Command) -> None:
+        """Check a command that follows the early commit of a step, before the command runs."""
         if not self._ending.is_own_call():  # a pool has lent the connection again
             self._ending.stop()
         elif command:
@@ -69,7 +79,10 @@ class PsycopgHooks:
 
     @contextmanager
     def _roll_back(self) -> Iterator[None]:
-        """A pool rolls back a connection that is returned in a transaction."""
+        """Treat a pool's rollback as a close, because the program has not asked for it.
+
+        A pool rolls back any connection that is returned to it with an open transaction.
+        """
         if (frame := _find_method()) and frame.f_globals["__name__"].startswith("psycopg_pool"):
             self._note_close()
         yield
@@ -87,24 +100,28 @@ class PsycopgHooks:
         )
 
     def _check_later_transaction(self) -> None:
-        """Ask the server, because no hook sees the statements of a cursor that already exists."""
+        """Give the work up if the transaction after an early commit has written without a fence.
+
+        This queries the server, because the hooks do not examine each statement for writes.
+        """
         ending = self._ending
         if ending.suspect_step and ending.is_own_call() and self._has_row(FIND_UNFENCED_WRITES):
             ending.note_split()
 
     def _has_row(self, query: str) -> bool | None:
-        """Query the open transaction through libpq. Return None if that is impossible."""
+        """Return whether a query in the open transaction finds a row, or None if it cannot run."""
         pgconn = self._pgconn
         if pgconn.transaction_status != TransactionStatus.INTRANS or pgconn.pipeline_status:
             return None
-        pgconn.exec_(b"SAVEPOINT leases_check")  # a hosting service can withhold the locks
+        # Use a savepoint, because the query fails if a hosted server denies access to the locks.
+        pgconn.exec_(b"SAVEPOINT leases_check")
         result = pgconn.exec_(query.encode())
         pgconn.exec_(b"ROLLBACK TO leases_check; RELEASE leases_check")
         return bool(result.ntuples) if result.status == ExecStatus.TUPLES_OK else None
 
 
 def _find_method() -> FrameType | None:
-    """Return the innermost frame of psycopg or its pool, which has called the wrapped method."""
+    """Return the innermost frame in psycopg or psycopg_pool: the caller of the wrapped method."""
     for frame in list_frames():
         if frame.f_globals.get("__name__", "").startswith("psycopg"):
             return frame
@@ -112,7 +129,7 @@ def _find_method() -> FrameType | None:
 
 
 def _find_command() -> Command:
-    """Return how the public method that has called `wait` ends a transaction, if it does."""
+    """Return how the psycopg method that called `wait` ends a transaction, or "" if it does not."""
     if (frame := _find_method()) is None:
         return ""
     name, arguments = frame.f_code.co_name, frame.f_locals

@@ -1,6 +1,7 @@
-"""The hooks for SQLAlchemy 2. A session reports too little in its events, so some are wrappers.
+"""The hooks for SQLAlchemy 2: event listeners, and wrappers for what the events do not show.
 
-With asyncio, they run in a greenlet, which has neither the caller's frames nor its exception.
+With asyncio, the hooks run in a greenlet, which sees neither the caller's frames nor the exception
+that the caller is handling. `_find_awaiting_frame` and `_find_awaiting_exception` recover them.
 """
 
 import sys
@@ -25,10 +26,11 @@ class SQLAlchemyHooks:
     """Watches a connection, and the session that uses it, if there is one.
 
     Args:
-        ending: Gets the reports.
-        listeners: Removes the listeners. SQLAlchemy cannot do that while it is calling one.
+        ending: Receives the reports.
+        listeners: Removes the event listeners later, because SQLAlchemy cannot remove a listener
+            while it is calling it.
         target: The synchronous session or connection that was fenced.
-        connection: Its connection.
+        connection: The connection that `target` uses.
     """
 
     def __init__(
@@ -69,12 +71,12 @@ class SQLAlchemyHooks:
         ending = self._ending
         if not ending.is_open:
             return
-        # asyncpg does not say whether the transaction has failed.
+        # asyncpg does not report whether the transaction has failed, so try a query.
         is_asyncpg = self._connection.dialect.driver == "asyncpg"
         if has_failed(self._driver) or (is_asyncpg and not has_row(self._dbapi, "SELECT 1")):
             ending.note_failed_commit()
             return
-        if _is_called_by(Transaction.__exit__):  # which a session's transaction inherits too
+        if _is_called_by(Transaction.__exit__):  # the exit of a connection's or a session's block
             ending.stop()
             return
         ending.note_commit(_find_awaiting_frame() if self._is_async else None)
@@ -89,7 +91,9 @@ class SQLAlchemyHooks:
             error = self._find_exception()
             ending.note_close(error, lambda: self._has_unflushed or self._would_lose_writes())
         elif ending.is_open and ending.is_new(sys.exception()) and self._is_in_session():
-            self._has_rolled_back = True  # as a flush does, whose error the caller can catch
+            # A failed flush rolls back like this. Whether that is a loss depends on whether the
+            # caller catches the error, so `_note_failed_flush` decides later.
+            self._has_rolled_back = True
         else:
             self._check_refusal()
             ending.stop()
@@ -108,11 +112,12 @@ class SQLAlchemyHooks:
 
     @contextmanager
     def _close_session(self) -> Iterator[None]:
-        """It forgets its pending changes before it closes its transaction."""
+        """Note the pending changes first, because `close` discards them before it rolls back."""
         self._note_unflushed()
         self._check_refusal()
         yield
-        if not self._ending.is_open:  # or else it has only joined the connection's transaction
+        # The transaction stays open if the session had only joined that of its connection.
+        if not self._ending.is_open:
             self._stop()
 
     @contextmanager
@@ -147,6 +152,7 @@ class SQLAlchemyHooks:
         return self._session is not None and self._session.get_transaction() is self._transaction
 
     def _note_failed_flush(self, error: BaseException | None) -> None:
+        """Report a loss if the program has caught the error of a flush, and has not rolled back."""
         if self._session and not self._session.is_active:
             self._ending.note_failed_commit(error)
         self._ending.stop()
@@ -176,7 +182,16 @@ class SQLAlchemyHooks:
             self._note_failure(self._find_exception())
 
     def _note_failure(self, error: BaseException | None) -> None:
-        """A `begin` block refuses every statement that follows a commit inside it."""
+        """Give the work up if `error` is SQLAlchemy's refusal of a statement after an early commit.
+
+        A `begin` block refuses every statement that follows a commit inside it, so no listener sees
+        the rest of the step:
+
+            with session.begin():
+                ...  # `fence`, `record_once` and the step's first writes
+                session.commit()
+                session.execute(...)  # raises InvalidRequestError
+        """
         if self._ending.suspect_step and InvalidRequestError in map(type, walk_exceptions(error)):
             self._ending.note_split()
 
@@ -188,7 +203,7 @@ class SQLAlchemyHooks:
 
 
 def _is_called_by(method: Callable[..., object]) -> bool:
-    """Return whether SQLAlchemy has sent the current event from inside one of its methods."""
+    """Return whether SQLAlchemy has sent the current event from inside `method`."""
     for frame in list_frames():
         if not frame.f_globals.get("__name__", "").startswith(INNER_MODULES):
             break
@@ -198,11 +213,12 @@ def _is_called_by(method: Callable[..., object]) -> bool:
 
 
 def _remove_listener(source: object, name: str, listener: Callable[..., None]) -> None:
-    if not (isinstance(source, Connection) and source.closed):  # which has no more events
+    if not (isinstance(source, Connection) and source.closed):  # a closed one sends no events
         event.remove(source, name, listener)
 
 
 def _find_awaiting_frame() -> FrameType | None:
+    """Return the frame that has switched to this greenlet, and so leads to the caller's frames."""
     from greenlet import getcurrent  # type: ignore[import-untyped, unused-ignore]
 
     frame: FrameType | None = getcurrent().parent.gr_frame
@@ -210,7 +226,11 @@ def _find_awaiting_frame() -> FrameType | None:
 
 
 async def _find_awaiting_exception(_: object) -> BaseException | None:
-    """`async with` closes in a task of its own, and waits for that in `__aexit__`."""
+    """Return the exception that the asynchronous caller is handling, or None.
+
+    `async with` closes a session or a connection in a separate task, where `sys.exception()` is
+    None. The exception is then an argument of the `__aexit__` that is waiting for that task.
+    """
     graph = asyncio.capture_call_graph()
     frames = (
         [entry.frame for each in graph.awaited_by for entry in each.call_stack] if graph else []

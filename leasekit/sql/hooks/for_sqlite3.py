@@ -1,8 +1,9 @@
 """The hooks for `sqlite3`, whose authorizer shows the writes and the end of a transaction.
 
-A callback waits for the GIL while it has the connection's mutex, and most methods of a connection
-wait for that mutex while they have the GIL. This module therefore calls none while another thread
-can be running a statement.
+An authorizer can deadlock two threads that share a connection. The callback waits for the GIL while
+it holds the connection's mutex, and most methods of a connection wait for that mutex while they
+hold the GIL. This module therefore calls no such method while another thread may be running a
+statement.
 """
 
 import sqlite3
@@ -28,7 +29,8 @@ WRITES: Final = frozenset(
 )
 BOUNDARIES: Final = frozenset((sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT))
 FENCE_TABLE: Final = "leases_fence"
-# Even a query can compile an update of SQLite's own table, for a function such as `json_each`.
+# Writes to these tables are not the user's. Even a query can compile an update of one of SQLite's
+# own tables, for a function such as `json_each`.
 OWN_PREFIXES: Final = FENCE_TABLE, "leases_operation", "sqlite_"
 REPLACED_WARNING: Final = (
     "set_authorizer was called in a fenced transaction, so its loss would go unnoticed; "
@@ -39,7 +41,7 @@ _hooks: Final[dict[int, _Hooks]] = {}  # by the identity of each connection that
 
 
 def watch(ending: Ending, connection: sqlite3.Connection) -> None:
-    """Report to `ending`. Several holders can fence one transaction, and then share the hooks."""
+    """Install hooks that report to `ending`. Holders that fence one transaction share the hooks."""
     if hooks := _hooks.get(id(connection)):
         hooks.authorizer.expire_statements(connection)
     else:
@@ -56,7 +58,8 @@ def avoid_deadlock(
     def may_be_open() -> bool:
         if threading.get_ident() != thread_id:
             return ending.is_open
-        # The hooks see a commit before it runs, so it can have failed.
+        # The hooks see a COMMIT before it runs, and it can still fail. So check the connection even
+        # after a commit, provided that no other thread can be using it.
         return (ending.is_open or _is_private(connection)) and connection.in_transaction
 
     def is_same() -> bool:
@@ -69,12 +72,15 @@ class _Hooks:
     """The authorizer of one connection. A job that ends can remove its ending from any thread."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
-        # Only the endings refer to the connection, or it would never be freed.
+        # `_hooks` keeps this object alive, so it refers to the connection only through these
+        # entries. Any other reference would keep the connection from ever being freed.
         self._endings: dict[Ending, sqlite3.Connection] = {}
         self._identity = id(connection)
-        self._ending_thread_id: int | None = None  # while it compiles the end of a transaction
-        self._savepoints: set[str] = set()  # of the transaction, since the first `fence`
-        self._may_have_ended = False  # at the last action
+        # The thread that is in the callback for a transaction or savepoint statement, if any.
+        self._ending_thread_id: int | None = None
+        self._savepoints: set[str] = set()  # those created since the first `fence`
+        # True after the RELEASE of any other savepoint, which commits if it began the transaction.
+        self._may_have_ended = False
         self.authorizer = Authorizer(connection, self._note_action, self._note_release)
 
     def add(self, ending: Ending, connection: sqlite3.Connection) -> None:
@@ -83,7 +89,11 @@ class _Hooks:
         self._endings[ending] = connection
 
     def _remove(self, ending: Ending, fencing_thread_id: int) -> None:
-        """Remove an ending, and with the last one the authorizer, or else leave that idle."""
+        """Remove an ending and, after the last one, the authorizer.
+
+        If another thread may be using the connection, removing the authorizer could deadlock. It
+        then stays installed, and reports to no ending.
+        """
         connection, thread_id = self._endings.pop(ending), threading.get_ident()
         if self._endings or _hooks.get(self._identity) is not self:
             return
@@ -109,9 +119,10 @@ class _Hooks:
         if savepoint and verb == "BEGIN":
             self._savepoints.add(savepoint)
         for ending, connection in self._endings.copy().items():
-            # Some errors end a transaction, and so can a RELEASE.
+            # An error or a RELEASE can have ended the transaction unseen, so check the connection.
             is_needed = connection.in_transaction if ending.is_open else ending.suspect_step
-            # With autocommit=False, `close` rolls back too, but begins no other transaction.
+            # With autocommit=False, `close` sends a ROLLBACK as `rollback` does. Keep watching to
+            # tell them apart: `rollback` goes on to BEGIN, and `close` drops the callback.
             may_be_closing = ending.is_open and connection.autocommit is False
             if not is_needed or (verb == "ROLLBACK" and not savepoint and not may_be_closing):
                 ending.stop()
@@ -121,7 +132,11 @@ class _Hooks:
                     self.authorizer.expire_statements(connection)
 
     def _note_write(self, table: str | None) -> None:
-        """The authorizer must stay until SQLite has compiled the statement, so remove no ending."""
+        """Report a write to each ending.
+
+        Do not stop an ending here. That could remove the authorizer, which must stay until SQLite
+        has compiled the statement.
+        """
         for ending in self._endings.copy():
             if table and table.startswith(OWN_PREFIXES):
                 if table == FENCE_TABLE:
@@ -136,7 +151,8 @@ class _Hooks:
         _hooks.pop(self._identity, None)
         error = sys.exception()
         for ending, connection in self._endings.copy().items():
-            if not _can_use(connection):  # on the thread that has just used it, so it is closed
+            # This thread has just used the connection, so it is unusable only if it was closed.
+            if not _can_use(connection):
                 ending.note_close(error, partial(self._would_lose_writes, ending))
                 continue
             if ending.is_open:
@@ -148,7 +164,10 @@ class _Hooks:
 
 
 def _is_private(connection: sqlite3.Connection) -> bool:
-    """Return whether only this thread can use it. No attribute shows `check_same_thread`."""
+    """Return whether only this thread can use the connection.
+
+    No attribute shows `check_same_thread`, so try to use the connection from a new thread.
+    """
     if not _can_use(connection):
         return False
     answers: list[bool] = []
@@ -160,7 +179,7 @@ def _is_private(connection: sqlite3.Connection) -> bool:
 
 def _can_use(connection: sqlite3.Connection) -> bool:
     try:
-        _ = connection.autocommit  # which checks the thread, and takes no mutex
+        _ = connection.autocommit  # raises if closed or on the wrong thread, and takes no mutex
     except sqlite3.ProgrammingError:
         return False
     return True
