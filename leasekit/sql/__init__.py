@@ -102,8 +102,8 @@ def fence(connection: object, held: Held) -> None:
     transaction. A retry repeats its writes, unless `record_once` skips them.
 
     If another worker has that lock, a job is requeued without counting the attempt: on SQLite after
-    the connection's timeout, and on PostgreSQL after one `ttl`. The exception is the driver's. On
-    PostgreSQL, a hold logs a warning and keeps waiting, and so does a job while it runs an effect.
+    the connection's timeout, and on PostgreSQL after one `ttl`. `fence` raises the driver's error.
+    On PostgreSQL, a hold logs a warning and keeps waiting, as does a job while it runs an effect.
 
     Commit before the block or handler ends. A hold with `once=True` raises `RuntimeError`, and a
     job fails its attempt, if the transaction is still open then, or if its writes were discarded
@@ -181,7 +181,7 @@ def record_once(connection: object, held: Held, step: str, *, skip_repeats: bool
             the hold does not have `once=True`. A repeated step fails the work even if this is
             caught. After a rollback, the work can start again, and fails when it ends only if it
             has never reached a step that was rolled back.
-        GiveUp: The step is new, and this attempt has skipped an earlier one's; see
+        GiveUp: The step is new, but an earlier attempt's step was skipped; see
             `Held.require_replay`.
     """
     adapter = adapt(connection, is_async=False)
@@ -192,8 +192,8 @@ def prune(connection: object, *, before: float | timedelta, db: DatabaseArgument
     """Delete old rows of `record_once` whose work is done or was forgotten.
 
     The rows of work that can still run are kept at any age, including those of jobs that were given
-    up or cancelled. So are the rows that belong to another lease database. Of the fence rows, the
-    function deletes those of tasks' jobs that were removed whole, and of idle locks, at any age.
+    up or cancelled. So are the rows that belong to another lease database. The function also
+    deletes the fence rows of idle locks and of tasks' jobs that were removed whole, at any age.
 
     The function commits after every 500 rows. If a transaction is open, it uses that one instead,
     and the caller must commit.

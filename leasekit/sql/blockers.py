@@ -1,4 +1,4 @@
-"""Find the PostgreSQL backends that can have the lock on a fence, after a wait has timed out."""
+"""Find the PostgreSQL backends that may hold the lock on a fence row, after a wait timed out."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
@@ -7,9 +7,9 @@ from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leases import raise_if_interrupt
 
-TRANSACTION_IDS: Final = 2**32  # pg_locks shows the lower half of an ID
+TRANSACTION_IDS: Final = 2**32  # pg_locks shows only the low 32 bits of a transaction's ID
 MAX_LISTED: Final = 5
-QUERY_TIMEOUT: Final = "100ms"  # the whole table can be locked
+QUERY_TIMEOUT: Final = "100ms"  # the `lock_timeout` of LIST_WRITERS
 
 
 class Writer(NamedTuple):
@@ -30,14 +30,14 @@ class Writer(NamedTuple):
 
 
 async def list_writers(adapter: Adapter) -> list[Writer]:
-    """Return the other transactions that have a fence of any name, the longest idle first.
+    """Return the other transactions that have locked any fence row, the longest idle first.
 
-    Call this inside the savepoint of BEGIN_LOCK.
+    Call this inside the savepoint of BEGIN_LOCK. It rolls back to that savepoint afterwards.
     """
     script = [statements.LOWER_TIMEOUT, statements.LIST_WRITERS]
     try:
         _, rows = await adapter.execute_all(script, {"timeout": QUERY_TIMEOUT})
-    except Exception as error:  # a hosting service can withhold the views
+    except Exception as error:  # a hosted server can deny access to pg_locks or pg_stat_activity
         raise_if_interrupt(error)
         # If the server has closed the connection, its reason becomes the context of this error.
         await adapter.execute(statements.ROLL_BACK_LOCK, {})

@@ -46,7 +46,8 @@ async def confirm_by_reading(adapter: Adapter, gate: WriteGate) -> None:
     client, name = gate.client, gate.client.lease.resource
     parameters: Parameters = {"name": name, "epoch": client.initial_epoch}
     client.confirm_row(parse_lease(name, await adapter.execute(GET_LEASE, parameters)))
-    # While its lease is expired, a job can be given up and forgotten without a new epoch.
+    # While its lease is expired, a job can be given up and forgotten without a new epoch, so check
+    # the job's row too.
     if gate.kind == "job" and not await adapter.execute(IS_LATEST_ATTEMPT, parameters):
         raise client.describe_end()
 
@@ -66,7 +67,8 @@ def note_lock(gate: WriteGate, ending: Ending, watch: TransactionWatch) -> None:
     thread_id = threading.get_ident()
 
     def is_open() -> bool:
-        if threading.get_ident() != thread_id:  # which must not wait for the connection's mutex
+        # Another thread must not touch the connection, because waiting for its mutex can deadlock.
+        if threading.get_ident() != thread_id:
             return ending.is_open
         with suppress_errors(Exception):  # its connection is closed
             return ending.is_open and watch.may_be_open()
@@ -79,7 +81,12 @@ def note_lock(gate: WriteGate, ending: Ending, watch: TransactionWatch) -> None:
 
 @asynccontextmanager
 async def taking_lock(adapter: Adapter, gate: WriteGate) -> AsyncIterator[None]:
-    """Cover an asynchronous `fence`, which gets the lock long before it can call `note_lock`."""
+    """Tell the rest of this process that an asynchronous `fence` may have the write lock.
+
+    `fence` awaits several statements between taking the lock and calling `note_lock`. Meanwhile,
+    another task could make a synchronous call, such as `held.effect`, that waits for the lock and
+    so blocks the event loop. This notice makes that call raise RuntimeError instead.
+    """
     backend = gate.session.backend
     lock = OwnLock(backend, gate, lambda: True)
     try:
@@ -91,13 +98,18 @@ async def taking_lock(adapter: Adapter, gate: WriteGate) -> AsyncIterator[None]:
 
 
 async def prepare_enclosing_holds(adapter: Adapter) -> None:
-    """Create the queue's tables for a hold that has found no `leases_fence` in its file.
+    """Create the queue's tables if an enclosing hold with `once=True` has its lease in this file.
 
-    `record_once` needs them, and could not create them while the transaction has the lock.
+    `record_once` needs those tables, and cannot create them while its transaction has the write
+    lock. A hold creates them when it starts, but only if the file already has `leases_fence`. This
+    function covers a program that creates that table later:
+
+        with hold("import", once=True, db="shop.db") as held:
+            create_tables(connection)  # a connection to shop.db
     """
     gates = (held._gate for held in enclosing_work.get())
     for gate in [each for each in gates if each and each.kind == "once"]:
-        # SQLAlchemy would otherwise begin a transaction, and leave it open.
+        # Use a transaction, or SQLAlchemy would begin one for the query and leave it open.
         file = await adapter.run_in_transaction(partial(find_sqlite_file, adapter))
         if is_lease_file(file, gate.session.backend):
             await gate.call_database(migrations.prepare_queue, is_async=adapter.is_async)

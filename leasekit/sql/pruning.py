@@ -1,4 +1,4 @@
-"""Delete the rows of work that can never be attempted again, and those of idle locks."""
+"""Delete the operation and fence rows that no work needs any more; see `leasekit.sql.prune`."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -43,7 +43,11 @@ async def prune(adapter: Adapter, before: float | timedelta, db: DatabaseArgumen
 
 
 def _is_obsolete(generation: str, state: NameState | None) -> bool:
-    """A name without a lease was removed whole, or else a restore has lost it."""
+    """Return whether the work that recorded an operation in `generation` can never run again.
+
+    `state` is None if the name has no lease. If the library generated the name, that means that the
+    job was removed. Any other name has lost its lease in a restore, and its work can run again.
+    """
     return generation == GENERATION if state is None else not state.can_run(generation)
 
 
@@ -74,7 +78,10 @@ def _find_unused(backend: Backend, names: list[str]) -> set[str]:
 
 
 async def _delete_fences(adapter: Adapter, names: set[str]) -> int:
-    """Skip a row that a transaction has locked, or a wait for it could deadlock with `fence`."""
+    """Delete the fence rows of `names`, and return their number.
+
+    On PostgreSQL, skip the rows that are locked, because waiting could deadlock with `fence`.
+    """
     select, parameters = with_list(statements.SELECT_FENCES, names)
     if adapter.engine == "postgresql":
         select += " FOR UPDATE SKIP LOCKED"
