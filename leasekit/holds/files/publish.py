@@ -12,8 +12,8 @@ directory again after its successor has removed it:
     held.output.write_text(report)
 
 The file therefore passes through a second directory, the *fence directory*, which only this module
-creates. The two have names of the same form, so that a holder of any release removes both. A name
-must never be reused, so it contains the time and random bits.
+creates. The two have names of the same form, so that one listing finds both. A name must never be
+reused, so it contains the time and random bits.
 
 Before the work starts, a holder does the following:
 
