@@ -128,6 +128,16 @@ class SQLiteTest(EndingTestCase):
             self.app.end("close")
         self.assertEqual(results, [(None,), (None,)])
 
+    def test_delete_that_the_users_authorizer_ignores_is_still_a_write(self):
+        def ignore_deletes(action, *_):
+            return sqlite3.SQLITE_IGNORE if action == sqlite3.SQLITE_DELETE else sqlite3.SQLITE_OK
+
+        self.app.connection.set_authorizer(ignore_deletes)
+        with self.assertRaisesRegex(RuntimeError, CLOSED), self.hold(once=True) as held:
+            sql.fence(self.app.connection, held)
+            self.app.execute("DELETE FROM item")
+            self.app.end("close")
+
     def test_authorizer_that_is_set_in_the_transaction_is_reported(self):
         warn_once.cache_clear()
         with self.assertLogs("leasekit", "WARNING") as logs, self.hold(once=True) as held:

@@ -31,8 +31,8 @@ class Authorizer:
 
     Args:
         connection: The connection on which to install the callback.
-        listener: Called for each action that SQLite compiles, unless the user's authorizer denies
-            or ignores it.
+        listener: Called for each action that SQLite compiles, unless the user's authorizer
+            prevents it.
         on_release: Called if the connection is closed, or the user sets another authorizer.
     """
 
@@ -79,7 +79,9 @@ def _replace(connection: sqlite3.Connection, callback: Any) -> Any:
 
 def _call_both(own: Callable[..., int], users: Callable[..., int], *arguments: object) -> int:
     verdict = users(*arguments)
-    if verdict == sqlite3.SQLITE_OK:
+    # SQLite runs a DELETE that is "ignored", and only deletes its rows one at a time.
+    is_ignored_delete = (arguments[0], verdict) == (sqlite3.SQLITE_DELETE, sqlite3.SQLITE_IGNORE)
+    if verdict == sqlite3.SQLITE_OK or is_ignored_delete:
         own(*arguments)
     return verdict
 
