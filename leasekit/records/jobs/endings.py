@@ -1,8 +1,8 @@
 """Decide what the end of an attempt does to its job, in one pure function.
 
-`decide` first finds the attempt's `Standing`, because only the latest attempt can change the job.
-It then weighs the verdict against what is stored, and applies that row of RULES. Applying an ending
-twice, after a lost reply, equals applying it once.
+`decide` first finds whether the attempt still owns the job, because only the latest attempt can
+change it. It then weighs the verdict against what is stored, and applies that row of RULES.
+Applying an ending twice, after a lost reply, equals applying it once.
 """
 
 import zlib
@@ -136,8 +136,8 @@ class Decision(NamedTuple):
     was_given_up: bool = False  # while the attempt was stalled
 
 
-class Standing(Enum):
-    """What an attempt may still do to its job."""
+class Ownership(Enum):
+    """Whether an attempt still owns its job, and so what it may do to it."""
 
     CURRENT = auto()  # anything, even if a claim has presumed its worker dead
     DISMISSED = auto()  # only complete it: it was retried or became unknown after the lease expired
@@ -150,22 +150,22 @@ def decide(job: JobRecord | None, now: int, ending: Ending, evidence: Evidence) 
     """Return the job after an attempt's verdict, and the events to record."""
     if job is None:
         return _reject(job, ending)
-    standing = find_standing(job, ending.claimed.epoch, ending.lease)
-    verdict = weigh(job, ending, evidence, standing)
-    match standing, verdict.kind:
+    ownership = find_ownership(job, ending.claimed.epoch, ending.lease)
+    verdict = weigh(job, ending, evidence, ownership)
+    match ownership, verdict.kind:
         # Only a success can have completed the job. A hold in this process has the same owner.
-        case Standing.RECORDED, kind if kind is VerdictKind.SUCCEEDED or not job.is_done():
+        case Ownership.RECORDED, kind if kind is VerdictKind.SUCCEEDED or not job.is_done():
             new = job
         case (
-            (Standing.CURRENT, _)
-            | (Standing.DISMISSED, VerdictKind.SUCCEEDED)
-            | (Standing.ORPHANED, VerdictKind.PROVISIONAL)
+            (Ownership.CURRENT, _)
+            | (Ownership.DISMISSED, VerdictKind.SUCCEEDED)
+            | (Ownership.ORPHANED, VerdictKind.PROVISIONAL)
         ):
             # A handler that has run to its end without confirming an intent would do so again.
             is_last = ending.has_returned and evidence.has_earlier_intent
             max_attempts = 0 if is_last else ending.max_attempts
             new = apply_rule(job, now, verdict, ending.lease, max_attempts, ending.backoff_ms)
-        case Standing.ORPHANED, _:
+        case Ownership.ORPHANED, _:
             orphan = ending.lease._replace(epoch=job.lease.epoch)
             new = apply_rule(job, now, Verdict(VerdictKind.OUTAGE), orphan, ending.max_attempts)
             return _reject(new, ending)
@@ -174,27 +174,27 @@ def decide(job: JobRecord | None, now: int, ending: Ending, evidence: Evidence) 
     return Decision(new, _list_events(job, new, ending, verdict), verdict, job.state == "given up")
 
 
-def find_standing(job: JobRecord, epoch: int, lease: Lease) -> Standing:
-    """Return the standing of the attempt that started in `epoch` and last held `lease`."""
+def find_ownership(job: JobRecord, epoch: int, lease: Lease) -> Ownership:
+    """Return the `Ownership` of the attempt that started in `epoch` and last held `lease`."""
     if job.epoch != epoch or job.lease.owner != lease.owner:
-        return Standing.SUPERSEDED
+        return Ownership.SUPERSEDED
     if job.is_done():  # completing an expired lease raises its epoch
-        return Standing.RECORDED if job.state == "done" else Standing.SUPERSEDED
+        return Ownership.RECORDED if job.state == "done" else Ownership.SUPERSEDED
     if not job.is_held_by(lease):
-        return Standing.ORPHANED if job.has_orphaned_lease(lease) else Standing.SUPERSEDED
+        return Ownership.ORPHANED if job.has_orphaned_lease(lease) else Ownership.SUPERSEDED
     if job.awaits_outcome():
-        return Standing.CURRENT
+        return Ownership.CURRENT
     if job.lease.deadline == 0:
-        return Standing.RECORDED
-    return Standing.CURRENT if job.was_presumed_dead() else Standing.DISMISSED
+        return Ownership.RECORDED
+    return Ownership.CURRENT if job.was_presumed_dead() else Ownership.DISMISSED
 
 
-def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing) -> Verdict:
+def weigh(job: JobRecord, ending: Ending, evidence: Evidence, ownership: Ownership) -> Verdict:
     """Return the verdict whose rule applies. It differs if the database contradicts the worker."""
     verdict = ending.verdict
     kind, reason, delay_ms = verdict.kind, verdict.reason, verdict.delay_ms
     reason_kind, lock_waits = ReasonKind.OTHER, 0
-    is_recorded = standing is Standing.RECORDED
+    is_recorded = ownership is Ownership.RECORDED
     match kind:
         case VerdictKind.SUCCEEDED if is_recorded and not job.is_done():
             return Verdict(VerdictKind.FAILED, job.reason.text or "")  # the obstacle may be gone
