@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from leasekit.backends.base import Backend, clock
 from leasekit.backends.handle import Database
 from leasekit.backends.retry import retry_briefly, suppress_refusal
-from leasekit.cli.display.causes import Cause, find_causes
+from leasekit.cli.display.causes import FailureCause, find_causes
 from leasekit.cli.display.overview import ATTENTION_SECONDS
 from leasekit.queue.activity import ScheduleStatus, WorkerStatus
 from leasekit.queue.health import HealthCheck, Problem
@@ -48,7 +48,7 @@ class QueueSummary:
     groups: dict[tuple[str | None, str | None], dict[str, int]]
     problems: list[Problem]
     warnings: list[str]
-    causes: list[Cause]
+    causes: list[FailureCause]
     other_failures: int  # that those causes omit
     versions: dict[str, str]  # of their first jobs, if `retry` repairs those
     holds: list[Job]
@@ -117,7 +117,7 @@ def read_summary(db: Database, command_db: str | None) -> QueueSummary:
     )
 
 
-def _find_versions(report: Report, causes: Iterable[Cause]) -> dict[str, str]:
+def _find_versions(report: Report, causes: Iterable[FailureCause]) -> dict[str, str]:
     names = {job.name for each in causes if each.needs_only_retry() for job in each.first_jobs}
     rows = (row for row in report.rows("given up") if row.name in names)
     return {row.name: version_of(row) for row in islice(rows, len(names))}

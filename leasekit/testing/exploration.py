@@ -8,7 +8,7 @@ from importlib import import_module
 from typing import Final, NamedTuple
 
 from leasekit.testing import report
-from leasekit.testing.schedule import FAULTS, Run, Subject, new_schedule
+from leasekit.testing.schedule import FAULTS, RunRecord, Subject, new_schedule
 from leasekit.testing.tracing import MAX_VISITS
 
 # Imported on first use, which would be in every worker.
@@ -110,7 +110,7 @@ def _explore(subject: Subject) -> Summary | str:
     if not reference.is_as_expected or reference.error or reference.problem:
         return report.describe_failure(reference)
 
-    runs: list[Run] = []
+    runs: list[RunRecord] = []
     points = reference.trace().points
     for point in points:
         for fault in FAULTS:
@@ -159,7 +159,7 @@ def _explore(subject: Subject) -> Summary | str:
     )
 
 
-def _run_undisturbed(subject: Subject, *, is_first: bool) -> Run:
+def _run_undisturbed(subject: Subject, *, is_first: bool) -> RunRecord:
     with new_schedule(subject) as schedule:
         run = schedule.run_undisturbed(is_first=is_first)
         if is_first and run.states and schedule.observe() != run.states[0]:
@@ -170,7 +170,7 @@ def _run_undisturbed(subject: Subject, *, is_first: bool) -> Run:
     return run
 
 
-def _repeat_undisturbed(subject: Subject, expected: object, max_count: int) -> list[Run]:
+def _repeat_undisturbed(subject: Subject, expected: object, max_count: int) -> list[RunRecord]:
     """Stop at the first run that leaves another state."""
     runs = []
     for _ in range(max_count):
@@ -180,7 +180,7 @@ def _repeat_undisturbed(subject: Subject, expected: object, max_count: int) -> l
     return runs
 
 
-def _find_violation(runs: list[Run], differing: list[Run], expected: object) -> str:
+def _find_violation(runs: list[RunRecord], differing: list[RunRecord], expected: object) -> str:
     """Return the report of the run whose fault is closest to the line that needs a remedy."""
     # The last pause that lets A write is just before the write.
     for run in reversed(runs):

@@ -29,18 +29,18 @@ class ServerSession(NamedTuple):
     pid: int  # of its server process; behind a pooler, it matches none
 
 
-class Locks(NamedTuple):
+class WorkerLocks(NamedTuple):
     """What a paused worker may be holding."""
 
     has_lock: bool  # on a file, or in a transaction about which no server can be asked
     sessions: list[ServerSession]
 
 
-def find_locks() -> Locks:
+def find_locks() -> WorkerLocks:
     """Examine the calling worker. The objects that it inherited are frozen, and so are left out."""
     objects = gc.get_objects()
     has_transaction = _has_sqlite_transaction(objects) or _has_asyncpg_transaction(objects)
-    return Locks(has_transaction or _has_write_lock(), list(_find_sessions(objects)))
+    return WorkerLocks(has_transaction or _has_write_lock(), list(_find_sessions(objects)))
 
 
 def _has_sqlite_transaction(objects: list[object]) -> bool:

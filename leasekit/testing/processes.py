@@ -15,7 +15,7 @@ from typing import Final
 GUARDIAN: Final = "/bin/sh", "-c", "trap '' HUP; read line; kill -s KILL 0"
 
 
-class Child:
+class ForkedProcess:
     """A forked process, and the parent's end of a pipe to it."""
 
     def __init__(self, process: multiprocessing.process.BaseProcess, pipe: Connection) -> None:
@@ -43,7 +43,7 @@ class ProcessGroup:
     """Contains the children and whatever they start. Ctrl-C in a terminal does not reach them."""
 
     def __init__(self) -> None:
-        self._children: list[Child] = []
+        self._children: list[ForkedProcess] = []
         read_end, self._lifeline = os.pipe()
         try:
             stdin = os.POSIX_SPAWN_DUP2, read_end, 0
@@ -51,7 +51,7 @@ class ProcessGroup:
         finally:
             os.close(read_end)
 
-    def fork(self, function: Callable[[Connection], None]) -> Child:
+    def fork(self, function: Callable[[Connection], None]) -> ForkedProcess:
         """Call `function` in a new process, with its end of the pipe."""
         context = multiprocessing.get_context("fork")  # so that closures need no pickling
         ours, theirs = context.Pipe()
@@ -66,7 +66,7 @@ class ProcessGroup:
         finally:
             current.daemon = was_daemon
             theirs.close()
-        self._children.append(Child(process, ours))
+        self._children.append(ForkedProcess(process, ours))
         return self._children[-1]
 
     def _run(self, function: Callable[[Connection], None], pipe: Connection) -> None:

@@ -10,7 +10,7 @@ from typing import Final
 
 from leasekit.errors import DEPARTURE_PREFIX
 from leasekit.records.events.reader import Event
-from leasekit.testing.schedule import Action, Run
+from leasekit.testing.schedule import Action, RunRecord
 from leasekit.testing.tracing import Location, format_traceback
 from leasekit.util.text import escape_unprintable
 
@@ -67,7 +67,7 @@ cannot use the test's threads or connections. Connect in the handler, and create
 If the job is meant to end in Retry or GiveUp, pass that class as expect."""
 
 
-def describe_stale_write(run: Run, runs: Sequence[Run]) -> str:
+def describe_stale_write(run: RunRecord, runs: Sequence[RunRecord]) -> str:
     """Report that A changed the state after B had completed the job."""
     return _join(
         "Stale write: worker A changed the state after worker B had completed the job.",
@@ -78,7 +78,7 @@ def describe_stale_write(run: Run, runs: Sequence[Run]) -> str:
     )
 
 
-def describe_difference(run: Run, runs: Sequence[Run], expected: object) -> str:
+def describe_difference(run: RunRecord, runs: Sequence[RunRecord], expected: object) -> str:
     """Report that the job is done, but not as in an undisturbed run."""
     ending = f"ended in {run.expect.__name__}" if run.expect else "is done"
     return _join(
@@ -90,7 +90,7 @@ def describe_difference(run: Run, runs: Sequence[Run], expected: object) -> str:
     )
 
 
-def describe_failure(run: Run, runs: Sequence[Run] = ()) -> str:
+def describe_failure(run: RunRecord, runs: Sequence[RunRecord] = ()) -> str:
     """Report that the job did not end, or that `observe` or `check` raised an exception."""
     has_fault = bool(run.stack)
     when = f"after a {run.fault}" if has_fault else "without any fault"
@@ -119,7 +119,7 @@ def describe_failure(run: Run, runs: Sequence[Run] = ()) -> str:
     )
 
 
-def has_departed(run: Run) -> bool:
+def has_departed(run: RunRecord) -> bool:
     """Return whether the replay rule has given the job up. Its error has the remedy."""
     return run.job_state == "given up" and DEPARTURE_PREFIX in run.finished.error
 
@@ -135,7 +135,7 @@ def _join(*paragraphs: str) -> str:
     return "\n".join(map(escape_unprintable, lines))
 
 
-def _describe_place(run: Run, runs: Sequence[Run], *, is_cause_earlier: bool) -> str:
+def _describe_place(run: RunRecord, runs: Sequence[RunRecord], *, is_cause_earlier: bool) -> str:
     """Show the line that A was about to run or, if that is more telling, the one before it."""
     subject = f"A was {'paused' if run.fault == 'pause' else 'killed'}"
     kind = run.point.kind if run.point else "line"
@@ -151,7 +151,7 @@ def _describe_place(run: Run, runs: Sequence[Run], *, is_cause_earlier: bool) ->
     return _format_stack(f"{subject} {when}:", run.stack)
 
 
-def _name_line(run: Run) -> str:
+def _name_line(run: RunRecord) -> str:
     """Python visits a `with` line again to leave the block, which can commit or flush."""
     file, line, _ = run.stack[-1]
     if run.point and run.point.visit % 2 == 0 and WITH_LINE.match(linecache.getline(file, line)):
@@ -169,7 +169,7 @@ def _format_stack(heading: str, stack: Iterable[Location]) -> str:
     return "\n".join(lines)
 
 
-def _timeline(run: Run) -> str:
+def _timeline(run: RunRecord) -> str:
     """Return one row for each step, in the column of its worker."""
     rows = [(worker, _describe_step(what)) for worker, what in run.timeline]
     width = max((len(text) for worker, text in rows if worker == "A"), default=1) + 2

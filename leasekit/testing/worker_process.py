@@ -12,14 +12,14 @@ from leasekit.queue.worker.dispatch import Handler
 from leasekit.queue.worker.settings import WorkerSettings
 from leasekit.records.events.logger import redirect_events
 from leasekit.testing import inherited
-from leasekit.testing.locks import Locks, find_locks
+from leasekit.testing.locks import WorkerLocks, find_locks
 from leasekit.testing.single_attempt import run_attempt
 from leasekit.testing.tracing import Location, Point, Trace, Tracer, UserCode, format_traceback
 
 MAX_ATTEMPTS: Final = 5  # for each process; the default of `work`
 
 
-class Task(NamedTuple):
+class WorkerSetup(NamedTuple):
     """What a worker runs."""
 
     handler: Handler
@@ -36,7 +36,7 @@ class Reached(NamedTuple):
     """The worker is at its target, and continues when it receives any message."""
 
     stack: list[Location]
-    locks: Locks
+    locks: WorkerLocks
 
 
 class Finished(NamedTuple):
@@ -45,21 +45,21 @@ class Finished(NamedTuple):
     trace: Trace | None
     seconds: float
     error: str  # the traceback of its last attempt, if that failed
-    is_expected: bool = False  # whether that attempt raised `Task.expect`
+    is_expected: bool = False  # whether that attempt raised `WorkerSetup.expect`
 
 
-def run_worker(task: Task, pipe: Connection) -> None:
+def run_worker(setup: WorkerSetup, pipe: Connection) -> None:
     """Make attempts until the job has ended or another worker has it."""
     inherited.drop_in_worker()
-    if task.is_quiet:
+    if setup.is_quiet:
         _discard_output()
 
     def wait_at_target(stack: list[Location]) -> None:
         pipe.send(Reached(stack, find_locks()))
         pipe.recv()
 
-    tracer = Tracer(task.user_code, task.target, wait_at_target) if task.user_code else None
-    handler = tracer.wrap(task.handler) if tracer else task.handler
+    tracer = Tracer(setup.user_code, setup.target, wait_at_target) if setup.user_code else None
+    handler = tracer.wrap(setup.handler) if tracer else setup.handler
     started = time.monotonic()
     error: BaseException | None = None
     is_expected = False
@@ -67,14 +67,14 @@ def run_worker(task: Task, pipe: Connection) -> None:
         for _ in range(MAX_ATTEMPTS):
             try:
                 has_run, latest_error = run_attempt(
-                    handler, task.name, task.settings, task.max_wait_seconds
+                    handler, setup.name, setup.settings, setup.max_wait_seconds
                 )
             except BaseException as stopping_error:  # such as that of `pytest.fail`
                 error = stopping_error
                 break
             if has_run:
                 error = latest_error
-                is_expected = _is_expected(task, error)
+                is_expected = _is_expected(setup, error)
             if (
                 not has_run
                 or error is None
@@ -89,13 +89,13 @@ def run_worker(task: Task, pipe: Connection) -> None:
     pipe.send(Finished(trace, seconds, format_traceback(error) if error else "", is_expected))
 
 
-def _is_expected(task: Task, error: BaseException | None) -> bool:
+def _is_expected(setup: WorkerSetup, error: BaseException | None) -> bool:
     """With an open intent, `Retry` is a failure. A conflict is not the handler's own `GiveUp`."""
-    if task.expect is None or not isinstance(error, task.expect):
+    if setup.expect is None or not isinstance(error, setup.expect):
         return False
-    if isinstance(error, ToolConflict) and task.expect is not ToolConflict:
+    if isinstance(error, ToolConflict) and setup.expect is not ToolConflict:
         return False
-    return not status(task.name, db=task.settings.backend.address).jobs[0].effects
+    return not status(setup.name, db=setup.settings.backend.address).jobs[0].effects
 
 
 def _discard_output() -> None:

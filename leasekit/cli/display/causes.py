@@ -41,7 +41,7 @@ class CauseKey(NamedTuple):
 
 
 @dataclass
-class Cause:
+class FailureCause:
     """The jobs that failed in one way."""
 
     key: CauseKey
@@ -81,14 +81,14 @@ class Cause:
         return len(errors) > 1
 
 
-def find_causes(report: Report) -> tuple[list[Cause], int]:
+def find_causes(report: Report) -> tuple[list[FailureCause], int]:
     """Return the causes, the most frequent first, and the number of failures that they omit."""
-    causes: dict[CauseKey, Cause] = {}
+    causes: dict[CauseKey, FailureCause] = {}
     omitted_count = 0
     for job in report.failed_jobs():
         for key, reason in list_causes(report, job):
             if key not in causes and len(causes) < MAX_CAUSES:
-                causes[key] = Cause(key, reason)
+                causes[key] = FailureCause(key, reason)
             if key in causes:
                 causes[key].add(job)
             else:
@@ -142,7 +142,9 @@ def _mask_word(text: str, word: str) -> str:
     return text
 
 
-def suggest_repair(cause: Cause, filters: Sequence[str], db: str | None) -> list[tuple[str, str]]:
+def suggest_repair(
+    cause: FailureCause, filters: Sequence[str], db: str | None
+) -> list[tuple[str, str]]:
     """Return the commands for a cause, each after the condition under which to run it."""
     key, names = cause.key, cause.names
     is_partial = cause.count > len(names)

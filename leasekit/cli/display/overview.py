@@ -9,7 +9,7 @@ from typing import Final
 from leasekit.cli.display.activity import format_row, format_schedules, format_workers, name_task
 from leasekit.cli.display.causes import (
     DIFFERENT_ERRORS,
-    Cause,
+    FailureCause,
     find_causes,
     format_filters,
     format_suggestions,
@@ -164,7 +164,7 @@ def _format_causes(report: Report, db: str | None, free_lines: float) -> Iterato
         yield f"and {omitted_count:,} with other reasons; use {advice} to see them"
 
 
-def _describe_cause(cause: Cause, full_listing: str, *, abbreviate: bool) -> Iterator[str]:
+def _describe_cause(cause: FailureCause, full_listing: str, *, abbreviate: bool) -> Iterator[str]:
     """Yield the reason and, for an open step, the keys to look for at the receiver."""
     heading = escape_unprintable(cause.heading())
     columns = screen_size()[0]

@@ -2,7 +2,7 @@
 
 from string.templatelib import Template
 
-from leasekit.cli.display.causes import DIFFERENT_ERRORS, Cause, suggest_repair
+from leasekit.cli.display.causes import DIFFERENT_ERRORS, FailureCause, suggest_repair
 from leasekit.cli.display.overview import GROUPED_KINDS
 from leasekit.dashboard.actions import Action, form
 from leasekit.dashboard.markup import (
@@ -32,7 +32,7 @@ def show_attention(visit: Visit) -> Page:
     return Page("Needs attention", content or nothing, summary)
 
 
-def _show_cause(visit: Visit, summary: QueueSummary, cause: Cause) -> Template:
+def _show_cause(visit: Visit, summary: QueueSummary, cause: FailureCause) -> Template:
     parts: list[Content] = []
     if all(job.name in cause.intents for job in cause.first_jobs):
         parts.append(_show_steps(visit, cause))
@@ -58,7 +58,7 @@ def _show_cause(visit: Visit, summary: QueueSummary, cause: Cause) -> Template:
     )
 
 
-def _show_steps(visit: Visit, cause: Cause) -> Content:
+def _show_steps(visit: Visit, cause: FailureCause) -> Content:
     """Link each job to its question, because each call can have had another outcome."""
     label = "Resolve" if visit.request.may_act else "Details"
     has_different_errors, rows = cause.has_different_errors(), []

@@ -11,7 +11,7 @@ from leasekit.holds.participants import Participant, Role, TransactionWatcher
 from leasekit.holds.stop import StopRecord
 from leasekit.queue.worker import exits, handlers
 from leasekit.queue.worker.attempt import Attempt
-from leasekit.queue.worker.executors import Endings
+from leasekit.queue.worker.executors import HandlerWakeup
 from leasekit.queue.worker.exits import HandlerExit
 from leasekit.queue.worker.loop import Worker
 from leasekit.util.tasks import wait_despite_cancellation
@@ -49,7 +49,7 @@ class AsyncExecutor:
         self._running: set[Attempt] = set()
         self._submitted: list[Attempt] = []  # that the loop has yet to receive
         self._timed_out: set[Attempt] = set()  # whose tasks were cancelled, and have not ended
-        self._wakeup = Endings()
+        self._wakeup = HandlerWakeup()
         self._is_stopping = False
         self._error: BaseException | None = None
         worker.sleep = self.wait

@@ -21,7 +21,7 @@ from leases import suppress_errors
 BATCH_DELAY_SECONDS: Final = 0.0 if os.name == "nt" else 0.0002
 
 
-class Endings(Wakeup):
+class HandlerWakeup(Wakeup):
     """Wakes the worker when handlers have ended. It can wait for a descriptor at the same time."""
 
     _sockets: tuple[socket.socket, socket.socket] | None = None
@@ -66,14 +66,16 @@ class ThreadExecutor(Executor):
     subprocesses inherit that.
     """
 
-    def __init__(self, function: Callable[[Held], object], ended: Endings | None = None) -> None:
+    def __init__(
+        self, function: Callable[[Held], object], ended: HandlerWakeup | None = None
+    ) -> None:
         self._function = function
         self._context = copy_context()  # of the caller of `work`; each handler gets a copy
         self._threads: list[threading.Thread] = []
         self._submitted: deque[Attempt] = deque()
         self._wakeups: SimpleQueue[bool] = SimpleQueue()  # False ends the threads
         self._is_waking = False  # whether a thread is about to look for an attempt
-        self._ended = ended or Endings()
+        self._ended = ended or HandlerWakeup()
         self._restore_signals = save_signal_mask()  # the worker's own thread can block them all
         self._running: dict[Attempt, threading.Thread | None] = {}  # None until it starts
 
