@@ -213,4 +213,4 @@ def _is_return_from_effect(frame: FrameType) -> bool:
     if frame.f_back is None or frame.f_back.f_globals.get("__name__") not in CALLING_MODULES:
         return False
     # A frame also "returns" at an `await` and with an exception.
-    return opname[frame.f_code.co_code[frame.f_lasti]] in ("RETURN_VALUE", "RETURN_CONST")
+    return opname[frame.f_code.co_code[frame.f_lasti]] == "RETURN_VALUE"

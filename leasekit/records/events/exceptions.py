@@ -37,9 +37,8 @@ def name_type(error: BaseException) -> str:
 
 
 def list_members(error: BaseException) -> tuple[BaseException, ...]:
-    """Return the members of an exception group, or of its backport, and otherwise nothing."""
-    is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
-    return error.exceptions if is_group else ()  # type: ignore[attr-defined]
+    """Return the members of an exception group, and otherwise nothing."""
+    return error.exceptions if isinstance(error, BaseExceptionGroup) else ()
 
 
 def walk_exceptions(
