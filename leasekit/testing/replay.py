@@ -35,7 +35,7 @@ REQUEST_REMEDY: Final = "If that cannot affect the reply, remove it with the cli
 Handler = Callable[[Held], Any]
 Requests = dict[str, ComparedRequest]  # by step
 MAX_LISTED_PATHS: Final = 10
-_ABSENT: Final = object()
+_ABSENT = sentinel("_ABSENT")
 
 
 def describe_difference(

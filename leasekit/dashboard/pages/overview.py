@@ -83,7 +83,7 @@ def _show_verdict(summary: QueueSummary) -> Template:
 
 
 def _show_counts(summary: QueueSummary) -> Template:
-    present = {state for counts in summary.groups.values() for state in counts}
+    present = {*counts for counts in summary.groups.values()}
     states = [state for state in STATE_ORDER if state in present]
 
     def count(queue: str | None, task: str | None, state: str) -> Content:

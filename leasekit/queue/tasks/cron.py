@@ -31,7 +31,7 @@ class _Field(NamedTuple):
 
     def parse(self, text: str) -> set[int]:
         """Return the values in a list of items such as `5`, `mon-fri` or `*/15`."""
-        return {value for item in text.lower().split(",") for value in self._parse_item(item)}
+        return {*self._parse_item(item) for item in text.lower().split(",")}
 
     def _parse_item(self, item: str) -> range:
         if not (match := re.fullmatch(ITEM, item, re.ASCII)):
@@ -114,7 +114,7 @@ class Cron:
         """Yield the times from a day onwards, or backwards."""
         for day in filter(self._has_day, (start + timedelta(days) for days in count(0, step))):
             local_times = (datetime.combine(day, each, self._zone) for each in self._times)
-            seconds = {each for local in local_times for each in self._to_unix_times(local)}
+            seconds = {*self._to_unix_times(local) for local in local_times}
             yield from (round(each * 1000) for each in sorted(seconds, reverse=step < 0))
 
     def _has_day(self, day: date) -> bool:

@@ -100,7 +100,7 @@ class ClaimRequest(NamedTuple):
 
 def merge_lanes(found: Sequence[list[Row]], count: int) -> list[Row]:
     """Return the rows that a search for `count` jobs would find if the lanes were one."""
-    rows = (row for each in found for row in each)
+    rows = (*each for each in found)
     return sorted(rows, key=lambda row: (-row[_DUE_COLUMN], row))[:count]
 
 
