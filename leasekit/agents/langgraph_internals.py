@@ -180,7 +180,7 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
             yield config
 
 
-class Task(NamedTuple):
+class GraphTask(NamedTuple):
     """The LangGraph task that makes a call. All fields are empty outside any."""
 
     # Its position, which is the same in every attempt.
@@ -217,12 +217,12 @@ def superstep_of(checkpoint_id: object) -> str:
     return "".join(str(checkpoint_id).split("-")[3:4])
 
 
-def locate_task(gate: WriteGate, function: object) -> Task:
+def locate_task(gate: WriteGate, function: object) -> GraphTask:
     """Return the calling task. Its IDs change without a saver, or if a crash loses a checkpoint."""
     config = next(list_configs(function), {})
     namespace = config.get("checkpoint_ns")
     if not namespace or namespace == _find_outer_namespace(gate):
-        return Task()
+        return GraphTask()
     starts = [start for _, start in sorted(config.get("checkpoint_map", {}).items())]
     levels = [each.partition(":") for each in namespace.split(NESTING_MARK)]
     task_ids = [task_id for _, _, task_id in levels if task_id]
@@ -230,7 +230,7 @@ def locate_task(gate: WriteGate, function: object) -> Task:
     parts, checkpoints = namespace.split(NESTING_MARK), config.get("checkpoint_map", {})
     outer = [(NESTING_MARK.join(parts[:depth]), each) for depth, each in enumerate(parts[:-1])]
     sends = [_find_send_index(graph, checkpoints.get(graph), each) for graph, each in outer]
-    return Task(
+    return GraphTask(
         thread=str(config.get("thread_id")) if is_fenced else "",
         names=[[name for name, _, _ in levels], sends, _list_names(getattr(task, "path", ()))],
         supersteps=[superstep_of(each) for each in list_starts(config)],

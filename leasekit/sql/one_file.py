@@ -25,7 +25,7 @@ from leasekit.records.leases.grants import GET_LEASE, parse_lease
 from leasekit.records.schema import GET_VERSION, VERSION
 from leasekit.records.steps.store import parse_bound_steps
 from leasekit.sql.adapters.base import Adapter, TransactionWatch
-from leasekit.sql.endings import Ending
+from leasekit.sql.endings import TransactionEnding
 from leasekit.sql.state import state_of
 from leasekit.sql.waiting import find_sqlite_file
 from leases import suppress_errors
@@ -62,7 +62,7 @@ async def confirm_by_reading(adapter: Adapter, gate: WriteGate) -> None:
                 steps.adopt(stored, name, None)
 
 
-def note_lock(gate: WriteGate, ending: Ending, watch: TransactionWatch) -> None:
+def note_lock(gate: WriteGate, ending: TransactionEnding, watch: TransactionWatch) -> None:
     """Tell the rest of this process who has the write lock, until the transaction ends."""
     thread_id = threading.get_ident()
 

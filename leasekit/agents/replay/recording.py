@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from leasekit.agents.langgraph_internals import Task
+from leasekit.agents.langgraph_internals import GraphTask
 from leasekit.holds.calls import ticks
 from leasekit.records.events.logger import get_logger
 from leasekit.records.steps.step_order import StepOrder
@@ -38,11 +38,11 @@ class Place(NamedTuple):
     """Where in its work a call is made."""
 
     name: str  # a digest, which is the same in every attempt
-    task: Task
+    task: GraphTask
     enclosing: list[str]  # the digests of the steps around it
 
 
-def name_place(parent: str, task: Task) -> str:
+def name_place(parent: str, task: GraphTask) -> str:
     """Return the name of a place, given the identity of the enclosing call."""
     return digest(repr([parent, task.thread, task.names, task.supersteps]))
 
@@ -94,7 +94,7 @@ class ComparedRequest(NamedTuple):
 class _TaskRun:
     """What one run of a LangGraph task, or the code outside any, has used."""
 
-    task: Task
+    task: GraphTask
     slots: list[Slot] = field(default_factory=list)
     call_counts: Counter[str] = field(default_factory=Counter)
 
@@ -165,7 +165,7 @@ class Recording:
             run = self._runs[key] = _TaskRun(task)
         return run
 
-    def _is_unused(self, reply: BoundStep, task: Task) -> bool:
+    def _is_unused(self, reply: BoundStep, task: GraphTask) -> bool:
         if reply.precedes_answer(task.answer_count):
             return False
         if reply.epoch != self._epoch and self.find_later_step(reply):
@@ -174,7 +174,7 @@ class Recording:
         starts = self._start_ticks.copy().items()
         return all(tick < since or are_parallel(ids, task.ids) for ids, tick in starts)
 
-    def note_start(self, task: Task) -> None:
+    def note_start(self, task: GraphTask) -> None:
         """Note that a task, or the code outside any, may be acting on the replies so far."""
         self._start_ticks[tuple(map(tuple, task.ids))] = next(ticks)
 

@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from leasekit.agents.langgraph_internals import Task
+from leasekit.agents.langgraph_internals import GraphTask
 from leasekit.agents.replay import stored_calls
 from leasekit.agents.replay.recording import Place
 from leasekit.backends.base import Session
@@ -84,7 +84,7 @@ class TurnSteps:
         # By step and mark, what tells for each call of this attempt whether its task is saved.
         self._calls: dict[str, dict[str, list[IsSaved]]] = defaultdict(dict)
 
-    def mark(self, task: Task) -> str:
+    def mark(self, task: GraphTask) -> str:
         """Return the mark of a call, or the empty string if no task of the turn has made it."""
         if task.thread == self._thread_id:
             position = digest(repr([task.names, task.supersteps[1:]]))[:SHORT_DIGEST_LENGTH]

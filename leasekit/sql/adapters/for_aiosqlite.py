@@ -13,7 +13,7 @@ from leasekit.sql.adapters.base import (
     decode_rows,
     describe_sqlite,
 )
-from leasekit.sql.endings import Ending
+from leasekit.sql.endings import TransactionEnding
 
 
 class AiosqliteAdapter(Adapter):
@@ -38,7 +38,7 @@ class AiosqliteAdapter(Adapter):
         """Watch only whether any transaction is open, because a watch cannot await a query."""
         return TransactionWatch(self.has_transaction)
 
-    async def watch_ending(self, ending: Ending, listeners: ExitStack) -> None:
+    async def watch_ending(self, ending: TransactionEnding, listeners: ExitStack) -> None:
         """Install no hook, because this library ends each of its transactions."""
 
     def has_transaction(self) -> bool:

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, Final
 
 from leasekit.backends.base import LIBPQ_IN_ERROR
-from leasekit.sql.endings import Ending
+from leasekit.sql.endings import TransactionEnding
 from leases import raise_if_interrupt
 
 # The table locks that this backend has taken in order to write. They show whether the open
@@ -58,7 +58,9 @@ class _AsyncWrapper(_Wrapper):
             return await self.method(*args, **kwargs)
 
 
-def wrap(ending: Ending, target: Any, name: str, around: Around, *, is_async: bool = False) -> None:
+def wrap(
+    ending: TransactionEnding, target: Any, name: str, around: Around, *, is_async: bool = False
+) -> None:
     """Enter a context around each call of one object's method, until the hooks are removed."""
     if not (hasattr(target, name) and hasattr(target, "__dict__")):
         raise TypeError(MISSING_HOOK.format(type(target), name))
@@ -105,7 +107,7 @@ def has_row(connection: Any, query: str) -> bool | None:
         return None
 
 
-def watch_writes(ending: Ending, connection: Any, driver: Any) -> Callable[[], bool]:
+def watch_writes(ending: TransactionEnding, connection: Any, driver: Any) -> Callable[[], bool]:
     """Return a function that says whether a rollback of the fenced transaction would lose writes.
 
     The function also checks that the transaction is still open, because SQL that no hook sees can

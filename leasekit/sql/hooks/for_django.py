@@ -16,14 +16,14 @@ from typing import Any
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from leasekit.sql.endings import Ending
+from leasekit.sql.endings import TransactionEnding
 from leasekit.sql.hooks.base import has_failed, watch_writes, wrap
 
 
 class DjangoHooks:
     """Watches the connection of the current thread."""
 
-    def __init__(self, ending: Ending, connection: BaseDatabaseWrapper) -> None:
+    def __init__(self, ending: TransactionEnding, connection: BaseDatabaseWrapper) -> None:
         self._ending = ending
         if not isinstance(connection, BaseDatabaseWrapper):  # it is `django.db.connection`
             connection = connections[connection.alias]

@@ -15,7 +15,7 @@ from typing import Any, Final, Literal
 import psycopg
 from psycopg.pq import ExecStatus, TransactionStatus
 
-from leasekit.sql.endings import COMMENTS, Ending, list_frames
+from leasekit.sql.endings import COMMENTS, TransactionEnding, list_frames
 from leasekit.sql.hooks.base import FIND_FENCED_WRITES, FIND_UNFENCED_WRITES, wrap
 
 COMMAND: Final = re.compile(rf"(?is){COMMENTS}(?:(COMMIT|END)|ROLLBACK|ABORT)\b(?!.*\bTO\b)")
@@ -26,7 +26,7 @@ Command = Literal["commit", "rollback", "exit", ""]  # "exit" leaves a `transact
 class PsycopgHooks:
     """Watches a synchronous or an asynchronous connection."""
 
-    def __init__(self, ending: Ending, connection: psycopg.BaseConnection[Any]) -> None:
+    def __init__(self, ending: TransactionEnding, connection: psycopg.BaseConnection[Any]) -> None:
         self._ending, self._pgconn = ending, connection.pgconn
         is_async = isinstance(connection, psycopg.AsyncConnection)
         wrap(ending, connection, "wait", self._wait, is_async=is_async)

@@ -16,7 +16,7 @@ from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import Session
 
 from leasekit.records.events.exceptions import walk_exceptions
-from leasekit.sql.endings import Ending, list_frames
+from leasekit.sql.endings import TransactionEnding, list_frames
 from leasekit.sql.hooks.base import has_failed, has_row, watch_writes, wrap
 
 INNER_MODULES: Final = "sqlalchemy", "leasekit.sql.hooks"
@@ -35,7 +35,7 @@ class SQLAlchemyHooks:
 
     def __init__(
         self,
-        ending: Ending,
+        ending: TransactionEnding,
         listeners: ExitStack,
         target: Connection | Session,
         connection: Connection,

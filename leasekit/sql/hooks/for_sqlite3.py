@@ -14,7 +14,7 @@ from typing import Final
 
 from leasekit.records.events.logger import warn_once
 from leasekit.sql.adapters.base import TransactionWatch
-from leasekit.sql.endings import Ending
+from leasekit.sql.endings import TransactionEnding
 from leasekit.sql.hooks.authorizer import Authorizer
 from leasekit.util.threads import start_with_signals_blocked
 
@@ -40,7 +40,7 @@ REPLACED_WARNING: Final = (
 _hooks: Final[dict[int, _Hooks]] = {}  # by the identity of each connection that has the callback
 
 
-def watch(ending: Ending, connection: sqlite3.Connection) -> None:
+def watch(ending: TransactionEnding, connection: sqlite3.Connection) -> None:
     """Install hooks that report to `ending`. Holders that fence one transaction share the hooks."""
     if hooks := _hooks.get(id(connection)):
         hooks.authorizer.expire_statements(connection)
@@ -50,7 +50,7 @@ def watch(ending: Ending, connection: sqlite3.Connection) -> None:
 
 
 def avoid_deadlock(
-    watch: TransactionWatch, ending: Ending, connection: sqlite3.Connection
+    watch: TransactionWatch, ending: TransactionEnding, connection: sqlite3.Connection
 ) -> TransactionWatch:
     """Return a watch that leaves the connection alone while another thread can be using it."""
     thread_id = threading.get_ident()
@@ -74,7 +74,7 @@ class _Hooks:
     def __init__(self, connection: sqlite3.Connection) -> None:
         # `_hooks` keeps this object alive, so it refers to the connection only through these
         # entries. Any other reference would keep the connection from ever being freed.
-        self._endings: dict[Ending, sqlite3.Connection] = {}
+        self._endings: dict[TransactionEnding, sqlite3.Connection] = {}
         self._identity = id(connection)
         # The thread that is in the callback for a transaction or savepoint statement, if any.
         self._ending_thread_id: int | None = None
@@ -83,12 +83,12 @@ class _Hooks:
         self._may_have_ended = False
         self.authorizer = Authorizer(connection, self._note_action, self._note_release)
 
-    def add(self, ending: Ending, connection: sqlite3.Connection) -> None:
+    def add(self, ending: TransactionEnding, connection: sqlite3.Connection) -> None:
         """Add an ending."""
         ending.hooks.callback(self._remove, ending, threading.get_ident())
         self._endings[ending] = connection
 
-    def _remove(self, ending: Ending, fencing_thread_id: int) -> None:
+    def _remove(self, ending: TransactionEnding, fencing_thread_id: int) -> None:
         """Remove an ending and, after the last one, the authorizer.
 
         If another thread may be using the connection, removing the authorizer could deadlock. It
@@ -159,7 +159,7 @@ class _Hooks:
                 warn_once(REPLACED_WARNING)
             ending.unwatch()
 
-    def _would_lose_writes(self, ending: Ending) -> bool:
+    def _would_lose_writes(self, ending: TransactionEnding) -> bool:
         return ending.has_writes and not self._may_have_ended
 
 
