@@ -28,8 +28,8 @@ SOURCE_DIRECTORIES = (
     "examples",
     "benchmarks",
     "tools",
-    "tests/faults/chaos",
     "tests/faults/crash",
+    "tests/faults/stress",
     *sorted(
         path.parent.relative_to(PROJECT_ROOT).as_posix()
         for package in ("leasekit", "experiment", "tools")
@@ -100,8 +100,6 @@ def options(path: Path) -> set[str]:
     source = path.read_text(encoding="utf-8")
     names = re.findall(r'(?:(?m:^from )|import_module\(")([\w.]+)', source)
     imported = [path.parent / f"{name.replace('.', '/')}.py" for name in names]
-    if any(name.startswith("tests.faults.chaos.") for name in names):  # a launcher in examples/
-        imported += PROJECT_ROOT.glob("tests/faults/chaos/*.py")
     if path == PROJECT_ROOT / "leasekit/__main__.py":  # it imports a subcommand by its name
         imported += PROJECT_ROOT.glob("leasekit/cli/**/*.py")
     sources = [source, *(file.read_text(encoding="utf-8") for file in imported if file.is_file())]

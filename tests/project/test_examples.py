@@ -172,32 +172,13 @@ class ExampleNamesTest(unittest.TestCase):
         self.assertEqual(names & sys.stdlib_module_names, set())
 
 
-@unittest.skipUnless(os.name == "posix", "the harnesses and servers require POSIX")
+@unittest.skipUnless(os.name == "posix", "the servers require POSIX")
 @slow
 class ToolTest(CommandTest):
     """The commands of tools/README.md work without installation."""
 
     def run_module(self, *arguments):
         return self.leases(*arguments, program=(sys.executable, "-ESBm"), cwd=ROOT)
-
-    def test_chaos_harnesses_finish_a_job(self):
-        short_job = "--seed=13"  # the seed determines how long the job takes
-        for name, options in (
-            ("worker_pool", ["--store", ROOT / "leases.py", "--unfenced"]),
-            ("async_worker", []),
-        ):
-            with self.subTest(name):
-                exit_status, stdout, stderr = self.run_module(
-                    f"tests.faults.chaos.{name}", "--workers=1", "--jobs=1", short_job, *options
-                )
-                self.assertEqual((exit_status, stderr), (0, ""))
-                self.assertIn("jobs done: 1 of 1\n", stdout)
-
-    def test_worker_pool_reports_a_missing_store(self):
-        self.assertEqual(
-            self.run_module("tests.faults.chaos.worker_pool", "--store=gone"),
-            (2, "", "worker_pool.py: ModuleNotFoundError: No module named 'gone'\n"),
-        )
 
     def test_server_command_reports_a_missing_program(self):
         self.environment["PATH"] = str(self.folder)

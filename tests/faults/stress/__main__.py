@@ -15,6 +15,7 @@ from pathlib import Path
 
 from tests.faults.stress.config import (
     HEALTHY_ROLES,
+    HEARTBEAT_ROLES,
     IDLE_ROLES,
     ROLE_SETS,
     SERVICE_ROLES,
@@ -84,6 +85,17 @@ def parse_arguments():
         "connections and crashes (requires psycopg)",
     )
     workload.add_argument(
+        "--heartbeats",
+        action="store_true",
+        help="run heartbeat rounds: long jobs on the low-level API, whose workers are suspended "
+        "until others take over",
+    )
+    workload.add_argument(
+        "--unfenced",
+        action="store_true",
+        help="the same without fencing, as a control that must fail",
+    )
+    workload.add_argument(
         "--roles",
         nargs="+",
         choices=sorted({role for roles in (*ROLE_SETS, IDLE_ROLES) for role in roles}),
@@ -103,6 +115,8 @@ def parse_arguments():
         parser.error("--journal does not apply to --postgres")
     if {*IDLE_ROLES} & {*(options.roles or ())} and options.journal != "wal":
         parser.error("the roles bulk and idle require --journal wal")
+    if options.heartbeats or options.unfenced:
+        options.roles = HEARTBEAT_ROLES
     if options.no_faults and (options.service or options.roles):
         parser.error("--no-faults has its own workers")
     if options.no_faults and options.no_faults < MIN_HEALTHY_JOBS:
@@ -169,6 +183,7 @@ def run_combinations(options, server):
             seed=f"{options.seed}/{label}",
             copy_in_block=options.copies in ("all", "block"),
             copy_in_thread=options.copies in ("all", "thread"),
+            is_fenced=not options.unfenced,
         )
         tally = Tally()
         started = time.monotonic()

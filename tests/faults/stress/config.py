@@ -22,6 +22,11 @@ ROLE_SETS = (
 # Only the idle workers checkpoint, so this set needs a WAL. They do so without the write lock.
 IDLE_ROLES = ("bulk", "idle", "idle")
 
+# A heartbeat round shares numbered jobs, each of which has its last value as its result.
+HEARTBEAT_ROLES = ("heartbeat",) * 4
+HEARTBEAT_PREFIX = "heartbeat/"
+HEARTBEAT_TTL_MS = 1000
+
 # A service round uses the queue as a service would (see `service`). Each kind of consumer runs once
 # for each queue. Only one queue has output files, because publishing verifies the lease, and would
 # hide a completion that does not.
@@ -60,6 +65,7 @@ class RoundConfig:
     copy_in_block: bool
     copy_in_thread: bool
     server_url: str | None = None  # replaces the SQLite file, in service rounds only
+    is_fenced: bool = True  # False only in the control of the heartbeat rounds
 
     @property
     def database(self):

@@ -11,8 +11,9 @@ from contextlib import closing
 from dataclasses import asdict
 from pathlib import Path
 
-from tests.faults.stress.config import HANG_TIMEOUT_SECONDS, PROJECT_ROOT
-from tests.faults.stress.records import EVENT, Log
+from tests.faults.stress.config import HANG_TIMEOUT_SECONDS, HEARTBEAT_TTL_MS, PROJECT_ROOT
+from tests.faults.stress.databases import SQLiteDatabase
+from tests.faults.stress.records import EVENT, Log, now_ms
 from tests.support.supervisor import Supervisor, WorkerProcess, abort
 
 KILL_PROBABILITY = 0.08
@@ -111,7 +112,7 @@ class StressRound:
         survivors = self._random.sample(active, len(active) // 2)
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and all_alive(active):
-            time.sleep(self._random.uniform(0, 0.1))
+            self._sleep(self._random.uniform(0, 0.1), log)
             worker = self._random.choice(active)
             if not worker.has_started():
                 continue
@@ -120,13 +121,18 @@ class StressRound:
                 log.record("SIGKILL", EVENT)
                 self._supervisor.replace(worker)
             else:
-                is_long = self._random.random() < LONG_STOP_PROBABILITY
-                stop_seconds = LONG_STOP_SECONDS if is_long else SHORT_STOP_SECONDS
-                resume_at = time.monotonic() + stop_seconds
-                worker.pause()
-                time.sleep(max(0, resume_at - time.monotonic()))
-                worker.resume()
-                log.record("SIGSTOP", EVENT)
+                self._suspend(worker, log)
+
+    def _sleep(self, seconds, log):
+        time.sleep(seconds)
+
+    def _suspend(self, worker, log):
+        is_long = self._random.random() < LONG_STOP_PROBABILITY
+        resume_at = time.monotonic() + (LONG_STOP_SECONDS if is_long else SHORT_STOP_SECONDS)
+        worker.pause()
+        time.sleep(max(0, resume_at - time.monotonic()))
+        worker.resume()
+        log.record("SIGSTOP", EVENT)
 
     def _stop(self, workers):
         for worker in workers:
@@ -146,6 +152,37 @@ class StressRound:
         for worker in hung:
             worker.has_hung = True
         abort(hung)
+
+
+class HeartbeatRound(StressRound):
+    """Suspends workers until others take over, and logs each stall that can cost a lease.
+
+    A `stall` has the name of the worker, or None if it affects all, and its start and end.
+    """
+
+    STOP_PROBABILITY = 0.1
+    STOP_SECONDS = 2 * HEARTBEAT_TTL_MS / 1000
+    POLL_SECONDS = 0.1
+    MACHINE_STALL_MS = 300  # a poll that takes longer shows that heartbeats were delayed too
+
+    def _sleep(self, seconds, log):
+        deadline = time.monotonic() + seconds
+        while (remaining := deadline - time.monotonic()) > 0:
+            start_ms = now_ms()
+            time.sleep(min(remaining, self.POLL_SECONDS))
+            if now_ms() > start_ms + self.MACHINE_STALL_MS:
+                log.record("machine stall", EVENT, ("stall", None, start_ms, now_ms()))
+
+    def _suspend(self, worker, log):
+        if self._random.random() >= self.STOP_PROBABILITY:
+            return
+        start_ms = now_ms()
+        worker.pause()
+        blocks_all = SQLiteDatabase(self._config).try_query("BEGIN EXCLUSIVE") is None
+        self._sleep(self.STOP_SECONDS, log)
+        worker.resume()
+        stall = ("stall", None if blocks_all else worker.name, start_ms, now_ms())
+        log.record("SIGSTOP", EVENT, stall)
 
 
 def all_alive(workers):

@@ -7,6 +7,7 @@ not be stored.
 
 import json
 import os
+import time
 from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +21,11 @@ OPERATION_OUTCOMES = (WRITE, REFUSED, ROLLED_BACK)
 # Outcomes that do not count. Events are copies, signals, opening, closing and the like.
 BUSY = "busy timeouts"
 EVENT = "events"
+
+
+def now_ms():
+    """Return the time on a clock that all processes share."""
+    return time.monotonic_ns() // 1_000_000
 
 
 class Record(NamedTuple):

@@ -8,9 +8,9 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.faults.stress.config import IDLE_ROLES, ROLE_SETS, SERVICE_ROLES
+from tests.faults.stress.config import HEARTBEAT_ROLES, IDLE_ROLES, ROLE_SETS, SERVICE_ROLES
 from tests.faults.stress.databases import SQLiteDatabase, copy_of_files
-from tests.faults.stress.faults import StressRound
+from tests.faults.stress.faults import HeartbeatRound, StressRound
 from tests.faults.stress.records import read_records
 from tests.faults.stress.service_faults import ServiceRound
 from tests.faults.stress.service_verifier import (
@@ -40,7 +40,8 @@ class StressFailure(Exception):
 
 def run_round(config, roles, seconds, tally):
     """Run one round and return its violations."""
-    violations = StressRound(config).run(roles, seconds)
+    round_class = HeartbeatRound if tuple(roles) == HEARTBEAT_ROLES else StressRound
+    violations = round_class(config).run(roles, seconds)
     records = list(read_records(config.directory))
     tally.add(records)
     with copy_of_files(config) as copy:

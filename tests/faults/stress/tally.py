@@ -36,6 +36,8 @@ class Tally:
         """Return the required parts of the workload that have not succeeded at least once."""
         if only_roles:
             required = {f"writes by {role} workers" for role in {*only_roles} - {"reader", "idle"}}
+            if "heartbeat" in only_roles:
+                required |= {"stale write rejected", "SIGKILL"}
             return sorted(required - self.successes.keys())
         required = set(REQUIRED)
         required.update(f"writes by {role} workers" for role in CONSUMER_ROLES)

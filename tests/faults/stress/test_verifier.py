@@ -5,7 +5,7 @@ import unittest
 from contextlib import closing
 from pathlib import Path
 
-from tests.faults.stress.config import MAX_JOB_ATTEMPTS
+from tests.faults.stress.config import HEARTBEAT_TTL_MS, MAX_JOB_ATTEMPTS
 from tests.faults.stress.records import BUSY, EVENT, REFUSED, WRITE, Log, Record, read_records
 from tests.faults.stress.support import temporary_config
 from tests.faults.stress.tally import Tally
@@ -106,6 +106,23 @@ class VerifierTest(unittest.TestCase):
         self.assertEqual(self.violations(), {"lost write"})
         self.execute(f"UPDATE leases_queue SET attempts = {MAX_JOB_ATTEMPTS}")
         self.assertEqual(self.violations(), set())
+
+    def test_heartbeat_job_must_end_with_its_result_in_the_sink(self):
+        self.execute("INSERT INTO lease VALUES ('heartbeat/0', 'B', 2, 100, NULL)")
+        self.execute("INSERT INTO sink VALUES ('heartbeat/0', 2, 2, 0, 'new')")
+        self.assertEqual(self.violations(), {"unfinished job"})
+        self.execute("UPDATE lease SET result = 'new' WHERE owner = 'B'")
+        self.assertEqual(self.violations(), set())
+        self.execute("UPDATE sink SET value = 'old' WHERE resource = 'heartbeat/0'")
+        self.assertEqual(self.violations(), {"stale write stored"})
+
+    def test_lease_may_be_lost_only_to_a_stall_after_its_last_renewal(self):
+        loss = ("loss", "held", "A", 100 + HEARTBEAT_TTL_MS)
+        for stall in ("A", 0, 100), (None, 200, 300):
+            self.assertEqual(self.violations(loss, ("stall", *stall)), set())
+        for stall in ("A", 0, 99), ("B", 200, 300), (None, 101 + HEARTBEAT_TTL_MS, 9999):
+            violations = self.violations(loss, ("stall", *stall))
+            self.assertEqual(violations, {"lease lost without a cause"})
 
     def test_wrong_journal_mode(self):
         self.execute("PRAGMA journal_mode = DELETE")

@@ -7,7 +7,16 @@ record. It must never be behind them. Violations are strings of the form "kind: 
 import sqlite3
 from contextlib import closing
 
-from tests.faults.stress.config import COMMIT_PREFIX, MAX_JOB_ATTEMPTS, ROLLBACK_PREFIX
+from tests.faults.stress.config import (
+    COMMIT_PREFIX,
+    HEARTBEAT_PREFIX,
+    HEARTBEAT_TTL_MS,
+    MAX_JOB_ATTEMPTS,
+    ROLLBACK_PREFIX,
+)
+from tests.faults.stress.records import facts_of
+
+UNSTORED_FACTS = ("loss", "stall")  # see `check_losses`
 
 
 class StoredState:
@@ -73,6 +82,7 @@ class StoredState:
 def verify(database, records, journal_mode):
     """Yield all violations."""
     yield from check_unique_epochs(records)
+    yield from check_losses(records)
     try:
         with closing(sqlite3.connect(database)) as connection:
             yield from check_file(connection, journal_mode)
@@ -81,6 +91,7 @@ def verify(database, records, journal_mode):
         yield from check_transactions(state)
         yield from check_fences(state)
         yield from check_jobs(state, records)
+        yield from check_heartbeat_jobs(state)
     except (sqlite3.DatabaseError, TypeError) as error:  # A damaged row can hold any type.
         yield f"corrupt database: {error}"
 
@@ -109,10 +120,22 @@ def check_unique_epochs(records):
         sources[name, epoch] = source
 
 
+def check_losses(records):
+    """Check that a heartbeat lost its lease only if a stall followed its last renewal."""
+    stalls = list(facts_of(records, "stall"))
+    for name, worker, deadline_ms in facts_of(records, "loss"):
+        renewed_ms = deadline_ms - HEARTBEAT_TTL_MS
+        if not any(
+            stalled in (worker, None) and start_ms <= deadline_ms and renewed_ms <= end_ms
+            for stalled, start_ms, end_ms in stalls
+        ):
+            yield f"lease lost without a cause: {name!r} by {worker} at {deadline_ms}"
+
+
 def check_acknowledgements(state, records):
     for record in records:
         for kind, *arguments in record.facts:
-            if not getattr(state, f"has_{kind}")(*arguments):
+            if kind not in UNSTORED_FACTS and not getattr(state, f"has_{kind}")(*arguments):
                 yield f"lost write: {kind} {arguments} from {record.operation} ({record.source})"
 
 
@@ -139,3 +162,15 @@ def check_jobs(state, records):
     for name, job in state.jobs.items():
         if job["state"] == "done" and name not in executed:
             yield f"job done without running: {name!r}"
+
+
+def check_heartbeat_jobs(state):
+    """Compare each result with the stored value, without relying on the sink's epochs."""
+    for name, lease in state.leases.items():
+        if not str(name).startswith(HEARTBEAT_PREFIX):
+            continue
+        value = state.sink[name]["value"] if name in state.sink else None
+        if lease["result"] is None:
+            yield f"unfinished job: {name!r}"
+        elif value != lease["result"]:
+            yield f"stale write stored: {name!r} has {value!r} instead of {lease['result']!r}"

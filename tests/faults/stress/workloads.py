@@ -6,22 +6,25 @@ import sqlite3
 import sys
 import time
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from unittest import mock
 
 import leasekit
 from leasekit.backends.sqlite import idle_checkpoint
 from leasekit.records.jobs.store import JobStore
-from leases import Fenced, FencedSink, LeaseLost, LeaseTable, take_over
+from leases import Fenced, FencedSink, LeaseLost, LeaseTable, heartbeat, take_over
 from tests.faults.stress.config import (
     COMMIT_PREFIX,
     CREATE_ORDERS,
     HANG_TIMEOUT_SECONDS,
+    HEARTBEAT_PREFIX,
+    HEARTBEAT_TTL_MS,
     MAX_JOB_ATTEMPTS,
     ROLLBACK_PREFIX,
     SCHEMA,
 )
 from tests.faults.stress.copies import copy_database
-from tests.faults.stress.records import BUSY, EVENT, REFUSED, ROLLED_BACK, WRITE
+from tests.faults.stress.records import BUSY, EVENT, REFUSED, ROLLED_BACK, WRITE, now_ms
 
 SHARED_RESOURCES = 8
 SHARED_TTL_MS = 5
@@ -49,10 +52,6 @@ def create_database(config):
         (mode,) = connection.execute(f"PRAGMA journal_mode = {config.journal_mode}").fetchone()
     if mode != config.journal_mode:
         raise RuntimeError(f"could not set journal mode {config.journal_mode!r}")
-
-
-def now_ms():
-    return time.monotonic_ns() // 1_000_000
 
 
 def is_quiet_period():
@@ -148,7 +147,7 @@ class LeaseWorkload(Workload):
         if self.chance(0.3):
             self.release(lease)
         elif not is_shared and self.chance(0.7):
-            self.complete(lease)
+            self.complete(lease, self.unique_name("result/"))
 
     def record_result(self, operation, succeeded, fact):
         if succeeded:
@@ -180,6 +179,7 @@ class LeaseWorkload(Workload):
             raise AssertionError(f"write {seq} under {lease} returned {outcome!r}")
         fact = ("value", lease.resource, lease.epoch, seq, value)
         self.record_result("write", outcome == "written", fact)
+        return value if outcome == "written" else None
 
     def renew(self, lease, ttl_ms):
         now = now_ms()
@@ -190,10 +190,10 @@ class LeaseWorkload(Workload):
         released = self.table.release(lease, now=now_ms())
         self.record_result("release", released, ("release", lease.resource, lease.epoch))
 
-    def complete(self, lease):
-        result = self.unique_name("result/")
+    def complete(self, lease, result):
         completed = self.table.complete(lease, result, now=now_ms())
         self.record_result("complete", completed, ("result", lease.resource, result))
+        return completed
 
     def block(self, lease):
         """Change four tables in one transaction, and commit it or roll it back."""
@@ -245,6 +245,70 @@ class DelayedLeaseWorkload(LeaseWorkload):
     def delay(self, frame, event, function):
         if event == "c_return" and function.__module__ in ("posix", "fcntl") and self.chance(0.5):
             self.pause(0.001)
+
+
+class UnfencedSink(FencedSink):
+    """A deliberately unsafe sink in which the last write wins, whatever its epoch."""
+
+    def __init__(self, path, *, timeout):
+        super().__init__(path, timeout=timeout)
+        self._connect = partial(sqlite3.connect, path, timeout=timeout, isolation_level=None)
+
+    def write(self, resource, epoch, value, *, seq=0):
+        with closing(self._connect()) as connection:
+            connection.execute(
+                "UPDATE sink SET epoch = ?, seq = ?, value = ? WHERE resource = ?",
+                (epoch, seq, value, resource),
+            )
+        return "written"
+
+
+class HeartbeatWorkload(LeaseWorkload):
+    """Run jobs under `heartbeat`. Before stopping, finish those that other workers have left."""
+
+    MAX_STEP_SECONDS = 0.08
+    STEPS_PER_JOB = (2, 5, 10, 40)  # the longest jobs outlast a lease that is not renewed
+    RENEWAL_TIMEOUT_SECONDS = 0.4  # this plus the renewal interval must be less than the TTL
+
+    def step(self):
+        sink_class = FencedSink if self.config.is_fenced else UnfencedSink
+        # With a connection of its own, the sink is sealed in another transaction than the claim.
+        with (
+            LeaseTable(self.config.database, timeout=2 * HANG_TIMEOUT_SECONDS) as self.table,
+            sink_class(self.config.database, timeout=2 * HANG_TIMEOUT_SECONDS) as self.sink,
+        ):
+            while names := self.list_jobs():
+                claims = (self.take_over(name, HEARTBEAT_TTL_MS) for name in names)
+                if lease := next(filter(None, claims), None):
+                    self.run_job(lease)
+                else:
+                    self.pause(self.MAX_STEP_SECONDS)
+
+    def list_jobs(self):
+        """Return the unfinished jobs and, until the round ends, a new one."""
+        rows = list(self.table.rows())
+        names = [row.resource for row in rows if row.result is None]
+        return names if self.should_stop() else [*names, f"{HEARTBEAT_PREFIX}{len(rows)}"]
+
+    def run_job(self, lease):
+        open_table = partial(LeaseTable, self.config.database, timeout=self.RENEWAL_TIMEOUT_SECONDS)
+        with heartbeat(open_table, lease, ttl=HEARTBEAT_TTL_MS, clock=now_ms) as beat:
+            value = self.write_values(beat)
+            if not (value and self.complete(lease, value)):
+                worker = self.log.name.partition(".")[0]
+                loss = ("loss", lease.resource, worker, beat.lease.deadline)
+                self.log.record("lease lost", EVENT, loss)
+
+    def write_values(self, beat):
+        """Return the last value, or None if the lease was lost."""
+        for seq in range(self.random.choice(self.STEPS_PER_JOB)):
+            if beat.lost.is_set():
+                return None
+            self.pause(self.MAX_STEP_SECONDS)  # The lease can expire here, after the check.
+            if not (value := self.write(beat.lease, seq)):
+                self.log.record("stale write rejected", EVENT)
+                return None
+        return value
 
 
 class HoldWorkload(Workload):
@@ -412,6 +476,7 @@ THREADS_BY_ROLE = {
     "background": [LeaseWorkload, CopyWorkload],
     "delayed": [DelayedLeaseWorkload, CopyWorkload],
     "threaded": [LeaseWorkload, LeaseWorkload, HoldWorkload, CopyWorkload],
+    "heartbeat": [HeartbeatWorkload],
     "queue": [QueueWorkload, CopyWorkload],
     "plain": [PlainWorkload],
     "polling": [PollingWorkload],
