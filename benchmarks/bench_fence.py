@@ -16,8 +16,6 @@ import argparse
 import itertools
 import statistics
 import sys
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -30,7 +28,7 @@ from benchmarks.queue_databases import BACKENDS, DatabaseFactory
 from benchmarks.queue_rounds import alternate, ratios, skip_if_unavailable
 from benchmarks.tables import TIMES, markdown_table
 from benchmarks.timing import WARMUP_COMMITS, Operation, time_calls
-from leasekit import Held, hold
+from leasekit import hold
 from leasekit.sql import create_tables, fence, record_once, seal
 from leases import is_connection_string
 
@@ -46,7 +44,7 @@ class FenceSettings(NamedTuple):
 UNFENCED: Final = "Unfenced"
 FENCED: Final = "With `fence`"
 RECORDED: Final = "With `fence` and `record_once`"
-HEADER: Final = ["Databases", "Driver", "Thread", UNFENCED, FENCED, RECORDED]
+HEADER: Final = ["Database", "Driver", UNFENCED, FENCED, RECORDED]
 FULL: Final = FenceSettings(
     rounds=21, transactions_per_round=10, wal_warmup_transactions=WARMUP_COMMITS
 )
@@ -69,32 +67,23 @@ def main() -> None:
         with skip_if_unavailable(backend), databases() as create_database:
             for driver, connect in drivers_for(backend).items():
                 with skip_if_unavailable(f"{driver} on {backend}"):
-                    results = measure_driver(connect, create_database, QUICK if is_quick else FULL)
-                    for thread, timings in results:
-                        rows.append([backend, driver, thread, *format_timings(timings)])
+                    timings = measure_driver(connect, create_database, QUICK if is_quick else FULL)
+                    rows.append([backend, driver, *format_timings(timings)])
     machine = "Python {python}, SQLite {sqlite}, {system}, {cores} cores"
     print(machine.format_map(describe_machine()), markdown_table(HEADER, rows), sep="\n\n")
 
 
 def measure_driver(
     connect: Connect, create_database: DatabaseFactory, settings: FenceSettings
-) -> Iterator[tuple[str, Timings]]:
-    """Yield the timings in the thread that holds the lease, and then in another thread."""
-    lease_database = create_database().address
-    with hold("benchmark", once=True, db=lease_database) as held, ThreadPoolExecutor(1) as pool:
-        measure = partial(measure_variants, connect, create_database, held, settings)
-        yield "holder's", measure()
-        yield "other", pool.submit(measure).result()
-
-
-def measure_variants(
-    connect: Connect, create_database: DatabaseFactory, held: Held, settings: FenceSettings
 ) -> Timings:
-    """Time the three variants in the calling thread, on a new application database."""
+    """Time the three variants, with new databases for the application and for the leases."""
     address = create_database().address
     create_items(address)
     wal_warmup = 0 if is_connection_string(address) else settings.wal_warmup_transactions
-    with connect(address) as (connection, transaction, insert_item):
+    with (
+        hold("benchmark", once=True, db=create_database().address) as held,
+        connect(address) as (connection, transaction, insert_item),
+    ):
         create_tables(connection)
         seal(connection, held)
 
@@ -135,8 +124,7 @@ def format_timings(timings: Timings) -> list[str]:
     cells = [f"{statistics.median(baseline) * 1e6:,.0f} µs"]
     for times in timings[FENCED], timings[RECORDED]:
         ratio = statistics.median(ratios(times, baseline))
-        added = statistics.median(time - base for time, base in zip(times, baseline, strict=True))
-        cells.append(f"{ratio:.2f}{TIMES} ({added * 1e6:+,.0f} µs)")
+        cells.append(f"{ratio:.2f}{TIMES}")
     return cells
 
 

@@ -74,7 +74,6 @@ LABELS: Final = {
     "late": "late renewals",
     "own resources, leases.py": "one resource per process, leases.py",
     "own resources, busy handler": "one resource per process, busy handler",
-    "left out: there is no room for them": "skipped: not enough free disk space",
 }
 
 
@@ -109,28 +108,22 @@ def run_benchmarks(quick: bool) -> Results:
     machine = describe_machine()
     print_section("machine", machine)
     disks = {}
-    bytes_per_row: dict[str, float] = {}
     for name, root in find_disks().items():
         with tempfile.TemporaryDirectory(prefix="leases-bench-", dir=root) as directory:
-            disks[name], overhead = measure_disk(name, Path(directory), settings)
-        bytes_per_row.update(overhead)  # empty if the disk has too little free space
-    print_section("storage overhead in bytes per row, by table and value size", bytes_per_row)
+            disks[name] = measure_disk(name, Path(directory), settings)
     startup = measure_startup(settings)
     print_section("process startup time (lower is better)", startup)
     return {
         "quick": quick,
         "sizes": settings.table_sizes,
         "disks": disks,
-        "bytes a row": bytes_per_row,
         "machine": machine,
         "startup": startup,
     }
 
 
-def measure_disk(
-    name: str, directory: Path, settings: BenchmarkSettings
-) -> tuple[Results, dict[str, float]]:
-    """Return the results for one disk, and the storage overhead per row."""
+def measure_disk(name: str, directory: Path, settings: BenchmarkSettings) -> Results:
+    """Return the results for one disk. Contention and table size need the real one."""
     results = {"about": describe_storage(directory)}
     print_section(f"{name}: storage", results["about"])
 
@@ -141,15 +134,17 @@ def measure_disk(
     results["peers"] = measure_peers(directory, settings)
     title = f"{name}: time of other locks divided by that of leases.py (above 1 is slower)"
     print_section(title, results["peers"])
+    if name != "disk":
+        return results
 
     results["contention"] = measure_contention(directory, settings)
     title = f"{name}: contention among {PROCESSES} processes for {settings.contention_seconds:g} s"
     print_section(title, results["contention"])
 
-    results["growth"], overhead = measure_table_size(directory, settings)
+    results["growth"] = measure_table_size(directory, settings)
     title = f"{name}: large-table time divided by small-table time (lower is better)"
     print_section(title, results["growth"])
-    return results, overhead
+    return results
 
 
 def measure_startup(settings: BenchmarkSettings) -> Results:

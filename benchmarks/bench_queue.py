@@ -7,13 +7,12 @@
 # ///
 """Measure the job queue, and compare it with other queues.
 
-    python3 benchmarks/bench_queue.py [PART ...] [--quick] [--first-case] [--jobs N]
-                                      [--folder FOLDER] [--baseline FOLDER]
+    python3 benchmarks/bench_queue.py [PART ...] [--quick] [--baseline FOLDER]
 
 parts (default: all):
   service        `add`, `work` and `result` for each job, relative to huey and procrastinate
-  limit          the same path with a time limit, relative to one without
-  tasks          a task's `add` and run relative to a plain job's, and many jobs behind one lock
+  limit          the same worker with a time limit, relative to one without
+  tasks          a task's run relative to a plain job's, and many jobs behind one lock
   concurrent     threads and coroutines add tasks, and 8 slots run them, beside huey and pgqueuer
   huey           throughput without results, relative to huey and litequeue, with 1 and 8 processes
   threads        throughput relative to huey, with 8 threads in one process
@@ -22,13 +21,12 @@ parts (default: all):
   steps          an effect relative to a step of DBOS, and a fenced transaction to an unfenced one
   idle           the load that idle workers put on PostgreSQL, beside that of pgqueuer
   latency        time from `add` to the handler, beside huey, and CPU usage of an idle worker
-  calls          `hold`, `add`, `result` and an effect, relative to filelock, huey and --baseline
-  producers      the rate of 8 processes that add single jobs, relative to --baseline
+  calls          `hold` and `add` relative to filelock and huey, and an effect too with --baseline
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
   effects        time for a job with many effects, relative to one with a tenth as many
   replay         a retry with many acts, relative to a tenth as many
-  replies        recording a model's reply relative to a plain effect, and many replies to few
+  replies        recording a model's reply relative to a plain effect
   history        throughput with history relative to throughput without it
   log            time to look up one name, in a large history relative to a small one
 
@@ -38,31 +36,20 @@ disk. On SQLite, `concurrent` runs again with 1 ms added to each sync. The candi
 alternating rounds, and each result is the median of the rounds, followed by their range.
 Measurements whose requirements are missing are reported and skipped.
 
---first-case shortens these parts:
-  service, latency, calls  to SQLite
-  tasks                    to SQLite
-  concurrent               to SQLite on the normal disk
-  huey                     to one process
-  threads, procrastinate   to empty jobs
-  pgqueuer, steps, idle    to a direct connection
-  producers                to PostgreSQL
-
 Timings do not affect the exit status. It is 1 if a worker fails, if a job does not run exactly
 once or is not stored as done, if a call returns the wrong result, or if the history does not have
 the expected events.
 """
 
 import argparse
-import os
 import sys
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks.queue_calls import compare_calls, compare_producers
+from benchmarks.queue_calls import compare_calls
 from benchmarks.queue_concurrent import compare_concurrent_callers
 from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
@@ -94,7 +81,6 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "idle": compare_idle_load,
     "latency": measure_latency,
     "calls": compare_calls,
-    "producers": compare_producers,
     "folder": measure_folder,
     "backlog": measure_backlog,
     "effects": measure_effects,
@@ -120,9 +106,6 @@ FULL: Final = QueueSettings(
     idle_load_seconds=30.0,  # pgqueuer's polling interval
     call_rounds=41,
     call_round_seconds=0.02,
-    producers=8,
-    producer_rounds=13,
-    producer_round_seconds=0.15,
 )
 QUICK: Final = QueueSettings(
     rounds=1,
@@ -141,9 +124,6 @@ QUICK: Final = QueueSettings(
     idle_load_seconds=4.0,
     call_rounds=1,
     call_round_seconds=0.002,
-    producers=2,
-    producer_rounds=1,
-    producer_round_seconds=0.01,
 )
 
 
@@ -151,11 +131,7 @@ def main() -> None:
     """Run the selected parts, and print the results."""
     options = parse_arguments()
     settings = QUICK if options.quick else FULL
-    settings = settings._replace(baseline=options.baseline, is_first_case_only=options.first_case)
-    if options.jobs:
-        settings = settings._replace(throughput_jobs=options.jobs, scaling_jobs=options.jobs)
-    if options.folder:
-        tempfile.tempdir = os.path.abspath(options.folder)  # also moves the PostgreSQL server
+    settings = settings._replace(baseline=options.baseline)
     if options.quick:
         print("quick run: the sizes are too small for meaningful results")
     with cached_bytecode():
@@ -174,28 +150,12 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--quick", action="store_true", help="use small sizes, to test the script")
     parser.add_argument(
-        "--first-case", action="store_true", help="run only the first case of the parts above"
-    )
-    parser.add_argument(
-        "--jobs",
-        type=int,
-        metavar="N",
-        help=f"jobs per run (default: {FULL.throughput_jobs}; "
-        f"{FULL.scaling_jobs} for concurrent, folder and backlog; "
-        "the slower cases of history run a fraction)",
-    )
-    parser.add_argument("--folder", help="data directory (default: the temporary directory)")
-    parser.add_argument(
         "--baseline",
         type=lambda folder: Path(folder).resolve(),
         metavar="FOLDER",
-        help="another checkout of this project, with which calls and producers are compared",
+        help="another checkout of this project, with which the part calls is compared",
     )
     options = parser.parse_intermixed_args()
-    if options.jobs is not None and options.jobs < 1:
-        parser.error("--jobs must be at least 1")
-    if options.folder and not os.path.isdir(options.folder):
-        parser.error(f"--folder is not a directory: {options.folder!r}")
     if options.baseline and not (options.baseline / "leasekit" / "__init__.py").is_file():
         parser.error(f"--baseline is not a checkout of this project: {str(options.baseline)!r}")
     return options

@@ -1,6 +1,6 @@
 """Measure how long the `leases` command takes, as a whole process.
 
-    python3 benchmarks/bench_run.py [ROUNDS] [--baseline FOLDER]
+    python3 benchmarks/bench_run.py [ROUNDS]
 
 `leases run` and `leases effect` wrap a trivial command, beside `flock` and Python's startup.
 `leases status` shows 100,000 waiting jobs on a terminal, beside a program that counts as many tasks
@@ -17,7 +17,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -31,17 +31,9 @@ LEASES: Final = *PYTHON, "-m", "leasekit"
 JOBS: Final = 100_000
 # Cache bytecode, as an installed package would.
 ENVIRONMENT: Final = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
-BASELINE: Final = "{} (baseline)"
 STATUS: Final = "leases status"
 HUEY_COUNT: Final = "huey's count"
 
-# Each round needs a name that has been held before, and is not done.
-HOLD_NAMES: Final = """
-import sys, leasekit
-for number in range(int(sys.argv[1])):
-    with leasekit.hold(f"retry-{number}"):
-        pass
-"""
 ADD_JOBS: Final = f"""
 import sys, leasekit
 leasekit.add(*(f"job-{{number}}" for number in range({JOBS})), db=sys.argv[1])
@@ -70,25 +62,15 @@ def main() -> None:
     parser.add_argument(
         "rounds", metavar="ROUNDS", nargs="?", type=int, default=100, help="default: 100"
     )
-    parser.add_argument(
-        "--baseline", metavar="FOLDER", type=Path, help="also time this checkout of the project"
-    )
     options = parser.parse_args()
     if options.rounds < 2:
         parser.error("quartiles require at least 2 rounds")
-    if options.baseline and not (options.baseline / "leasekit").is_dir():
-        parser.error(f"{options.baseline} has no folder leasekit")
 
-    with tempfile.TemporaryDirectory(prefix="leases-bench-") as directory, ExitStack() as stack:
-        variants = prepare_others(Path(directory))
-        ours = stack.enter_context(prepare_checkout(PROJECT, options.rounds))
-        theirs = {}
-        if options.baseline:
-            theirs = stack.enter_context(prepare_checkout(options.baseline, options.rounds))
-        for name, variant in ours.items():
-            variants[name] = variant
-            if theirs:
-                variants[BASELINE.format(name)] = theirs[name]
+    with (
+        tempfile.TemporaryDirectory(prefix="leases-bench-") as directory,
+        prepare_ours(Path(directory)) as ours,
+    ):
+        variants = prepare_others(Path(directory)) | ours
         report(measure(variants, options.rounds))
 
 
@@ -107,25 +89,20 @@ def prepare_others(directory: Path) -> dict[str, Variant]:
 
 
 @contextmanager
-def prepare_checkout(checkout: Path, rounds: int) -> Iterator[dict[str, Variant]]:
-    """Yield the variants of one checkout, which has its own databases."""
-    with tempfile.TemporaryDirectory(prefix="leases-bench-") as directory:
-        env = {**ENVIRONMENT, "PYTHONPATH": str(checkout.resolve())}
-        env["LEASES_DB"] = f"{directory}/runs.db"
-        jobs = f"{directory}/jobs.db"
-        subprocess.run((*PYTHON, "-c", HOLD_NAMES, str(rounds + 1)), check=True, env=env)
-        subprocess.run((*PYTHON, "-c", ADD_JOBS, jobs), check=True, env=env)
-        run = partial(timed, *LEASES, "run", env=env)
-        output = "--output", f"{directory}/output", "cp", "/dev/null", "{output}"
-        with enclosing_run(f"{directory}/effects.db", env) as inner_env:
-            yield {
-                "leases run": run("name", "true"),
-                "leases run --output": run("name", *output),
-                "leases run --once": run("first-{round}", "--once", "true"),
-                "leases run --once, as a retry": run("retry-{round}", "--once", "true"),
-                "leases effect": timed(*LEASES, "effect", "step-{round}", "true", env=inner_env),
-                STATUS: partial(time_count, (*LEASES, "status", "--db", jobs), env),
-            }
+def prepare_ours(directory: Path) -> Iterator[dict[str, Variant]]:
+    """Yield the variants of the `leases` command."""
+    env = {**ENVIRONMENT, "PYTHONPATH": str(PROJECT), "LEASES_DB": f"{directory}/runs.db"}
+    jobs = f"{directory}/jobs.db"
+    subprocess.run((*PYTHON, "-c", ADD_JOBS, jobs), check=True, env=env)
+    run = partial(timed, *LEASES, "run", env=env)
+    output = "--output", f"{directory}/output", "cp", "/dev/null", "{output}"
+    with enclosing_run(f"{directory}/effects.db", env) as inner_env:
+        yield {
+            "leases run": run("name", "true"),
+            "leases run --output": run("name", *output),
+            "leases effect": timed(*LEASES, "effect", "step-{round}", "true", env=inner_env),
+            STATUS: partial(time_count, (*LEASES, "status", "--db", jobs), env),
+        }
 
 
 @contextmanager
@@ -195,16 +172,12 @@ def report(times_ms: Mapping[str, list[float]]) -> None:
         print(f"{name:42} {summarize(times, '.1f')} ms")
     print("\ntime added to the command, besides Python startup:")
     base_ms = sum(statistics.median(times_ms[name]) for name in ("bare command", "Python startup"))
-    ours = [name for name in times_ms if name.startswith("leases") and "baseline" not in name]
-    for name in ours:
-        if name != STATUS:
-            print(f"{name:42} {statistics.median(times_ms[name]) - base_ms:6.1f} ms")
-    pairs = [(BASELINE.format(name), name) for name in ours] + [(HUEY_COUNT, STATUS)]
-    if pairs := [(other, name) for other, name in pairs if other in times_ms]:
-        print("\nthe other's time divided by ours:")
-    for other, name in pairs:
-        ratios = [a / b for a, b in zip(times_ms[other], times_ms[name], strict=True)]
-        print(f"{other:42} {summarize(ratios, '.2f')}")
+    for name, times in times_ms.items():
+        if name.startswith("leases") and name != STATUS:
+            print(f"{name:42} {statistics.median(times) - base_ms:6.1f} ms")
+    if HUEY_COUNT in times_ms:
+        ratios = [a / b for a, b in zip(times_ms[HUEY_COUNT], times_ms[STATUS], strict=True)]
+        print(f"\n{HUEY_COUNT} divided by {STATUS}: {summarize(ratios, '.2f')}")
 
 
 def summarize(values: Sequence[float], number_format: str) -> str:

@@ -3,9 +3,8 @@
 It runs with any checkout on its PYTHONPATH, so it imports only the public API of leasekit, and no
 other module of the benchmarks.
 
-A round begins with a line of JSON: a case, a database, the seconds and the choice of thread. The
-process then prepares the calls, times them and verifies them. It answers after each step, and waits
-for a line before the next, so that one process does not disturb the timing of another.
+A round begins with a line of JSON: a case, a database and the seconds. The process prepares the
+calls, times them and verifies them, and then answers with the calls per second.
 """
 
 import importlib
@@ -15,15 +14,11 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from functools import cache, partial
+from functools import cache
 from typing import Any, Final
 
 import leasekit
-
-RESULT_COUNT: Final = 20
-WORKER_TIMEOUT_SECONDS: Final = 60
 
 Call = Callable[[], bool]  # returns whether its result was correct
 Case = Callable[[str], AbstractContextManager[Call]]  # takes a database
@@ -61,7 +56,7 @@ def _filelock(path: str) -> Iterator[Call]:
 
 
 @contextmanager
-def _add(db: str | leasekit.Database, *, has_worker: bool = False) -> Iterator[Call]:
+def _add(db: str | leasekit.Database) -> Iterator[Call]:
     names = []
 
     def call() -> bool:
@@ -71,8 +66,6 @@ def _add(db: str | leasekit.Database, *, has_worker: bool = False) -> Iterator[C
     yield call
     if leasekit.add(*names, payload=1, db=db):
         raise SystemExit("leasekit did not store every job")
-    for name in reversed(names) if has_worker else ():
-        leasekit.result(name, wait=WORKER_TIMEOUT_SECONDS, db=db)  # raises unless it is done
 
 
 @cache
@@ -104,26 +97,6 @@ def _effect(db: leasekit.Database) -> Iterator[Call]:
         yield call
 
 
-@cache
-def _finished_jobs(db: leasekit.Database) -> Iterator[str]:
-    """Run jobs that return their names, and return an endless iterator over those."""
-    names = list(itertools.islice(_names, RESULT_COUNT))
-    leasekit.add(*names, db=db)
-    leasekit.work(lambda held: held.name, db=db)
-    return itertools.cycle(names)
-
-
-@contextmanager
-def _result(db: leasekit.Database) -> Iterator[Call]:
-    names = _finished_jobs(db)
-
-    def call() -> bool:
-        name = next(names)
-        return bool(leasekit.result(name, db=db) == name)
-
-    yield call
-
-
 def _with_handle(case: Callable[[leasekit.Database], AbstractContextManager[Call]]) -> Case:
     return lambda address: case(_handle(address))
 
@@ -134,15 +107,13 @@ CASES: Final[dict[str, Case]] = {
     "filelock": _filelock,
     "add": _add,
     "add, handle": _with_handle(_add),
-    "add for a worker, handle": _with_handle(partial(_add, has_worker=True)),
     "huey": _enqueue,
     "effect": _with_handle(_effect),
-    "result, handle": _with_handle(_result),
 }
 
 
-def _repeat(call: Call, seconds: float) -> tuple[int, float, float]:
-    """Call for `seconds`, but at least once. Return the count, the start and the end."""
+def _repeat(call: Call, seconds: float) -> float:
+    """Call for `seconds`, but at least once. Return the calls per second."""
     count = 0
     started = now = time.monotonic()
     while not count or now < started + seconds:
@@ -150,25 +121,17 @@ def _repeat(call: Call, seconds: float) -> tuple[int, float, float]:
             raise SystemExit("a call returned the wrong result")
         count += 1
         now = time.monotonic()
-    return count, started, now
-
-
-def _answer(value: object = None) -> None:
-    print(json.dumps(value), flush=True)
+    return count / (now - started)
 
 
 def main() -> None:
     """Run rounds until standard input ends."""
-    with _handles, ThreadPoolExecutor(1) as thread:
+    with _handles:
         while line := sys.stdin.readline():
-            case, address, seconds, is_on_other_thread = json.loads(line)
+            case, address, seconds = json.loads(line)
             with CASES[case](address) as call:
-                _answer()
-                sys.stdin.readline()
-                repeat = partial(_repeat, call, seconds)
-                _answer(thread.submit(repeat).result() if is_on_other_thread else repeat())
-                sys.stdin.readline()
-            _answer()
+                rate = _repeat(call, seconds)
+            print(rate, flush=True)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ import asyncio
 import importlib
 import json
 import sys
-import tempfile
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -112,8 +111,8 @@ class HueyTask:
 
 def compare_concurrent_callers(settings: QueueSettings) -> None:
     """Print the time per job of each measure, and the rate relative to the peer's."""
-    arguments = tempfile.gettempdir(), str(settings.scaling_jobs), str(settings.peer_rounds)
-    for disk, use_disk in settings.select(list(DISKS.items())):
+    arguments = str(settings.scaling_jobs), str(settings.peer_rounds)
+    for disk, use_disk in DISKS.items():
         with skip_if_unavailable(f"concurrent on SQLite, with {disk}"):
             require_package("huey")
             with use_disk(), python_process("-m", __name__, *arguments) as process:
@@ -123,13 +122,12 @@ def compare_concurrent_callers(settings: QueueSettings) -> None:
                 print_times(
                     label, {name: [each[label] for each in rounds[name]] for name in rounds}
                 )
-    if not settings.is_first_case_only:
-        with skip_if_unavailable("concurrent on PostgreSQL"):
-            require_package("pgqueuer")
-            require_package("asyncpg")
-            with postgres_databases() as new_database:
-                print(f"concurrent: {COROUTINES} coroutines add on PostgreSQL")
-                _compare_with_pgqueuer(new_database, settings)
+    with skip_if_unavailable("concurrent on PostgreSQL"):
+        require_package("pgqueuer")
+        require_package("asyncpg")
+        with postgres_databases() as new_database:
+            print(f"concurrent: {COROUTINES} coroutines add on PostgreSQL")
+            _compare_with_pgqueuer(new_database, settings)
 
 
 def _run_sqlite_round(kind: type[LeasekitTask | HueyTask], jobs: int) -> Times:
@@ -232,8 +230,8 @@ def _check_stored(task: LeasekitTask | HueyTask, *expected: int) -> None:
 
 
 def main() -> None:
-    """Print the rounds on SQLite as JSON. The arguments are a folder, the jobs and the rounds."""
-    tempfile.tempdir, jobs, rounds = sys.argv[1:]
+    """Print the rounds on SQLite as JSON. The arguments are the jobs and the rounds."""
+    jobs, rounds = sys.argv[1:]
     candidates = {
         "leasekit": partial(_run_sqlite_round, LeasekitTask, int(jobs)),
         "huey": partial(_run_sqlite_round, HueyTask, int(jobs)),

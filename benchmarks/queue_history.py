@@ -1,7 +1,7 @@
 """Measure what the history costs a worker, and whether a large history slows down a lookup."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -14,16 +14,13 @@ from benchmarks.queue_rounds import (
     ratios,
     skip_if_unavailable,
 )
-from benchmarks.queue_runs import job_names, python_process, read_output, run_jobs
-from benchmarks.queue_throughput import CONCURRENCY
+from benchmarks.queue_runs import job_names, run_jobs
 from leasekit import history, retention
 from leasekit.records.events.reader import Event
 from leasekit.records.events.sql import INSERT_EVENT, PAGE_SIZE
 
-WORKERS: Final = {1: "one job at a time", CONCURRENCY: f"{CONCURRENCY} threads"}
-# The slower cases run a fraction of the jobs, so that all runs take a similar time.
-JOB_DIVISORS: Final = {("SQLite", 1): 2, ("PostgreSQL", 1): 8, ("PostgreSQL", CONCURRENCY): 2}
-MIN_JOBS: Final = 2  # the first and the last handler must differ
+# Each backend runs a fraction of the jobs, so that all runs take a similar time.
+JOB_DIVISORS: Final = {"SQLite": 2, "PostgreSQL": 8}
 JOB_EVENTS: Final = "started", "succeeded"
 BASELINE: Final = "without history"
 GROWING: Final = "growing history"
@@ -87,17 +84,14 @@ def measure_history(settings: QueueSettings) -> None:
     for backend, open_databases in BACKENDS.items():
         with skip_if_unavailable(f"history on {backend}"), open_databases() as new_database:
             cases = _create_cases(new_database, settings)
-            for concurrency, workers in WORKERS.items():
-                divisor = JOB_DIVISORS.get((backend, concurrency), 1)
-                jobs = max(settings.throughput_jobs // divisor, MIN_JOBS)
-                print(f"history: throughput on {backend}, {workers}, {jobs:,} jobs per run")
-                _compare_cases(cases, jobs, concurrency, settings.history_rounds)
+            jobs = settings.throughput_jobs // JOB_DIVISORS[backend]
+            print(f"history: throughput on {backend}, {jobs:,} jobs per run")
+            _compare_cases(cases, jobs, settings.history_rounds)
 
 
 def _create_cases(new_database: DatabaseFactory, settings: QueueSettings) -> dict[str, HistoryCase]:
     """Return the candidates, with the baseline in the middle so that it runs next to both."""
-    # The events of a run must not be pruned before they are verified.
-    max_events = max(settings.history_sizes[1], len(JOB_EVENTS) * settings.throughput_jobs)
+    max_events = settings.history_sizes[1]
     full = new_database()
     retention(max_events=max_events, db=full.address)
     _fill(full, max_events)
@@ -108,22 +102,18 @@ def _create_cases(new_database: DatabaseFactory, settings: QueueSettings) -> dic
     }
 
 
-def _compare_cases(
-    cases: Mapping[str, HistoryCase], jobs: int, concurrency: int, rounds: int
-) -> None:
+def _compare_cases(cases: Mapping[str, HistoryCase], jobs: int, rounds: int) -> None:
     """Print each throughput relative to the baseline."""
-    candidates = {
-        label: partial(_measure_rate, case, jobs, concurrency) for label, case in cases.items()
-    }
+    candidates = {label: partial(_measure_rate, case, jobs) for label, case in cases.items()}
     rates = alternate(candidates, rounds)
     for label in (GROWING, FULL):
         print_result(f"{label} / {BASELINE}", ratios(rates[label], rates[BASELINE]))
 
 
-def _measure_rate(case: HistoryCase, jobs: int, concurrency: int) -> float:
+def _measure_rate(case: HistoryCase, jobs: int) -> float:
     """Return the jobs per second of one run, after verifying its events and the pruning."""
     names = job_names(jobs)
-    run = run_jobs(case.program, case.database, names, options={"concurrency": concurrency})
+    run = run_jobs(case.program, case.database, names)
     ((first, last),) = case.database.execute(GET_NUMBER_RANGE)
     expected = sorted((name, kind) for name in names for kind in case.job_events)
     # Only this run has written since the previous one, so its events are the latest.
@@ -147,7 +137,6 @@ def _measure_rate(case: HistoryCase, jobs: int, concurrency: int) -> float:
 
 def measure_log(settings: QueueSettings) -> None:
     """Compare looking up one name in a large history and in a small one, on each backend."""
-    lookups = {"leases log NAME": _time_command, "leasekit.history(NAME)": _time_function}
     for backend, open_databases in BACKENDS.items():
         with skip_if_unavailable(f"log on {backend}"), open_databases() as new_database:
             databases = {}
@@ -155,18 +144,15 @@ def measure_log(settings: QueueSettings) -> None:
                 database = databases[size] = new_database()
                 retention(max_events=size, db=database.address)
                 bytes_per_event = _fill(database, size) / size  # the large history comes last
-            for lookup, time_lookup in lookups.items():
-                print(f"log: {lookup} for {len(LOOKUP_EVENTS)} events, on {backend}")
-                _compare_sizes(time_lookup, databases, settings.history_rounds)
+            print(f"log: history(NAME) for {len(LOOKUP_EVENTS)} events, on {backend}")
+            _compare_sizes(databases, settings.history_rounds)
             print(f"log: {bytes_per_event:.0f} bytes per event with indexes, on {backend}")
 
 
-def _compare_sizes(
-    time_lookup: Callable[[Database], float], databases: Mapping[int, Database], rounds: int
-) -> None:
+def _compare_sizes(databases: Mapping[int, Database], rounds: int) -> None:
     """Print a lookup's time for each size, and their ratio."""
     candidates = {
-        f"time with {size:,} events": partial(time_lookup, database)
+        f"time with {size:,} events": partial(_time_lookup, database)
         for size, database in databases.items()
     }
     alternate(candidates, 1)  # warm up
@@ -177,20 +163,7 @@ def _compare_sizes(
     print_result("time, ratio", ratios(large, small))
 
 
-def _time_command(database: Database) -> float:
-    """Return the milliseconds that `leases log NAME` takes, after verifying its output."""
-    started = time.perf_counter()
-    with python_process("-m", "leasekit", "log", "--db", database.address, LOOKUP_NAME) as process:
-        output = read_output(process)
-    seconds = time.perf_counter() - started
-    printed = [line.partition(f"  {LOOKUP_NAME}  ")[2].split() for line in output.splitlines()]
-    expected = ["epoch {} {} {} {}".format(*event).split() for event in LOOKUP_EVENTS]
-    if printed != expected:
-        raise SystemExit(f"leases log did not print the events of {LOOKUP_NAME}:\n{output}")
-    return seconds * 1000
-
-
-def _time_function(database: Database) -> float:
+def _time_lookup(database: Database) -> float:
     """Return the mean milliseconds that `history(NAME)` takes, after verifying its results."""
     started = time.perf_counter()
     results: list[list[Event]] = []

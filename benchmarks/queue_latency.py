@@ -30,11 +30,10 @@ from contextlib import (
     suppress,
 )
 from functools import partial
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from benchmarks.queue_databases import BACKENDS
-from benchmarks.queue_programs import FOREVER_WORKER, HUEY_CONSUMER, LONG_JOB
+from benchmarks.queue_programs import FOREVER_WORKER, HUEY_CONSUMER
 from benchmarks.queue_rounds import (
     MissingRequirement,
     QueueSettings,
@@ -43,14 +42,13 @@ from benchmarks.queue_rounds import (
     require_package,
     skip_if_unavailable,
 )
-from benchmarks.queue_runs import PROJECT, job_names, python_process
+from benchmarks.queue_runs import job_names, python_process
 from leasekit import add, connect, status
 
 # Random pauses keep the jobs out of phase with a worker's polling.
 PAUSE_RANGE_SECONDS: Final = (0.05, 0.3)
 JOB_TIMEOUT_SECONDS: Final = 30
 STATUS_POLL_SECONDS: Final = 0.01
-BUSY_WORKER_SLOTS: Final = 4
 HUEY: Final = "SQLite, huey"
 
 
@@ -95,13 +93,6 @@ def process_cpu_seconds(pid: int) -> float:
     return time.clock_gettime(clock_id.value)
 
 
-@contextmanager
-def leasekit_worker(db: str, slots: int, project: Path = PROJECT) -> Iterator[IdleWorker]:
-    """Run a worker from the checkout `project`."""
-    with python_process("-c", FOREVER_WORKER, db, str(slots), project=project) as process:
-        yield IdleWorker(process)
-
-
 class Case(NamedTuple):
     """A worker, and the functions of its producer. Each takes the name of a job."""
 
@@ -119,23 +110,19 @@ class Case(NamedTuple):
             latencies.append(self._run_job(name) * 1000)
         return latencies
 
-    def start_job(self, name: str) -> float:
-        """Add a job, and return the seconds until it starts."""
+    def _run_job(self, name: str) -> float:
+        """Add a job, wait until it is done, and return the seconds until it started."""
         added_at = time.monotonic()
         self.add(name)
         started_name, started_at = self.worker.next_start()
         if started_name != name:
             raise SystemExit(f"expected {name} to start, got {started_name}")
-        return started_at - added_at
-
-    def _run_job(self, name: str) -> float:
-        latency = self.start_job(name)
         deadline = time.monotonic() + JOB_TIMEOUT_SECONDS
         while not self.is_done(name):
             if time.monotonic() > deadline:
                 raise SystemExit(f"{name} was not stored as done within {JOB_TIMEOUT_SECONDS} s")
             time.sleep(STATUS_POLL_SECONDS)
-        return latency
+        return started_at - added_at
 
 
 def measure_latency(settings: QueueSettings) -> None:
@@ -174,13 +161,12 @@ def _open_cases(settings: QueueSettings) -> Iterator[dict[str, Case]]:
     """Run the workers of each available backend."""
     with ExitStack() as stack:
         cases: dict[str, Case] = {}
-        for backend in settings.select(list(BACKENDS)):
+        for backend in BACKENDS:
             with skip_if_unavailable(f"latency on {backend}"):
                 new_database = stack.enter_context(BACKENDS[backend]())
                 openers: dict[str, Callable[[str], AbstractContextManager[Case]]] = {
                     "no handle": partial(_leasekit_case, has_handle=False),
                     "handle": _leasekit_case,
-                    f"handle, 1 of {BUSY_WORKER_SLOTS} slots busy": _busy_case,
                 }
                 for label, open_case in openers.items():
                     case = stack.enter_context(open_case(new_database().address))
@@ -192,19 +178,13 @@ def _open_cases(settings: QueueSettings) -> Iterator[dict[str, Case]]:
 
 
 @contextmanager
-def _leasekit_case(address: str, slots: int = 1, *, has_handle: bool = True) -> Iterator[Case]:
+def _leasekit_case(address: str, *, has_handle: bool = True) -> Iterator[Case]:
     with (
-        leasekit_worker(address, slots) as worker,
+        python_process("-c", FOREVER_WORKER, address) as process,
         connect(address) if has_handle else nullcontext(address) as db,
     ):
+        worker = IdleWorker(process)
         yield Case(worker, partial(add, db=db), lambda name: status(name, db=db).counts["done"] > 0)
-
-
-@contextmanager
-def _busy_case(address: str) -> Iterator[Case]:
-    with _leasekit_case(address, BUSY_WORKER_SLOTS) as case:
-        case.start_job(LONG_JOB)
-        yield case
 
 
 @contextmanager

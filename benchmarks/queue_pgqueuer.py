@@ -50,7 +50,7 @@ def compare_idle_load(settings: QueueSettings) -> None:
 def _on_each_route(title: str, compare: Comparison, settings: QueueSettings) -> None:
     require_package("pgqueuer")
     require_package("asyncpg")
-    for name in settings.select((DIRECT, POOLED)):
+    for name in DIRECT, POOLED:
         with skip_if_unavailable(f"{title}, {name}"), open_route(name) as route:
             print(f"{title}, {name}")
             asyncio.run(compare(route, settings))

@@ -181,19 +181,15 @@ async def count_done():
     return len(list(await app.job_manager.list_jobs_async(status="succeeded")))
 """
 
-# Complete programs, which print the name of each job that starts. Their first argument is the
-# database. leasekit's second is the number of slots, and its job `LONG_JOB` never ends.
-LONG_JOB: Final = "long"
-FOREVER_WORKER: Final = f"""
-import os, sys, threading
+# Complete programs, which print the name of each job that starts. Their argument is the database.
+FOREVER_WORKER: Final = """
+import os, sys
 from leasekit import work
 
 def handler(held):
-    os.write(1, held.name.encode() + b"\\n")  # one write, because the slots share the pipe
-    if held.name == {LONG_JOB!r}:
-        threading.Event().wait()
+    os.write(1, held.name.encode() + b"\\n")
 
-work(handler, db=sys.argv[1], concurrency=int(sys.argv[2]), forever=True)
+work(handler, db=sys.argv[1], forever=True)
 """
 HUEY_CONSUMER: Final = """
 import sys

@@ -24,7 +24,7 @@ URL: Final = "http://model.invalid/v1/chat/completions"  # a mock transport answ
 
 
 def measure_replies(settings: QueueSettings) -> None:
-    """Compare a recorded call with plain effects, and many calls with few."""
+    """Compare a recorded call with the same call in a plain effect."""
     require_package("httpx")
     import httpx  # optional
 
@@ -42,24 +42,16 @@ def measure_replies(settings: QueueSettings) -> None:
     def ask_in_effect(held: Held, number: int) -> object:
         return held.effect(str(number), lambda key: ask(plain, number), repeat=True)
 
-    few, many = settings.effect_counts
+    count = settings.effect_counts[0]
     for backend, open_databases in BACKENDS.items():
         with skip_if_unavailable(f"replies on {backend}"), open_databases() as new_database:
             print(f"replies: {REPLY_BYTES // 1000} kB each, on {backend}")
-            run = partial(time_steps, new_database)
             candidates = {
-                "effect": partial(run, ask_in_effect, few),
-                "empty effect": partial(
-                    run, lambda held, number: held.effect(str(number), str), few
-                ),
-                "few": partial(run, ask_and_record, few),
-                "many": partial(run, ask_and_record, many),
+                "effect": partial(time_steps, new_database, ask_in_effect, count),
+                "recorded": partial(time_steps, new_database, ask_and_record, count),
             }
             times = alternate(candidates, settings.rounds)
-            print_result("one call", [each / few * 1e6 for each in times["few"]], "µs", digits=0)
-            print_result("  time / that in an effect", ratios(times["few"], times["effect"]))
-            print_result("  time / empty effect", ratios(times["few"], times["empty effect"]))
-            print_result(f"{many:,} calls / {few:,} calls", ratios(times["many"], times["few"]))
+            print_result("time / that in an effect", ratios(times["recorded"], times["effect"]))
 
 
 def _write_text() -> str:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 
 class QueueSettings(NamedTuple):
-    """The size and the scope of a benchmark run."""
+    """The size of a benchmark run."""
 
     rounds: int
     limit_rounds: int  # many, because the difference is small
@@ -27,15 +27,7 @@ class QueueSettings(NamedTuple):
     idle_load_seconds: float
     call_rounds: int
     call_round_seconds: float
-    producers: int
-    producer_rounds: int
-    producer_round_seconds: float
     baseline: Path | None = None  # another checkout of this project
-    is_first_case_only: bool = False
-
-    def select[Case](self, cases: Sequence[Case]) -> Sequence[Case]:
-        """Return those of a part's cases that this run measures."""
-        return cases[:1] if self.is_first_case_only else cases
 
 
 class MissingRequirement(Exception):

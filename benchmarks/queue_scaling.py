@@ -49,7 +49,6 @@ class Backlog(NamedTuple):
 
 BACKLOGS: Final = (
     Backlog("delayed jobs of a higher priority", {"delay": DAY_SECONDS, "priority": 1}),
-    Backlog("jobs in another queue", {"queue": "other"}),
     Backlog("finished jobs", {}, is_finished=True),
 )
 

@@ -12,7 +12,6 @@ import importlib
 import logging
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -27,7 +26,6 @@ from benchmarks.queue_rounds import (
     skip_if_unavailable,
 )
 
-OTHER_THREAD: Final = "leasekit, other thread"
 LIMIT_SECONDS: Final = 60
 
 
@@ -50,7 +48,7 @@ Service = Callable[[str, int], Times]  # takes a new database and a number of jo
 def compare_services(settings: QueueSettings) -> None:
     """Measure a job's whole path on both databases."""
     cases = ("SQLite", "huey", _run_huey), ("PostgreSQL", "procrastinate", _run_procrastinate)
-    for backend, peer, run_peer in settings.select(cases):
+    for backend, peer, run_peer in cases:
         with skip_if_unavailable(f"service on {backend}"), BACKENDS[backend]() as new_database:
             _compare(peer, run_peer, new_database, settings)
 
@@ -65,19 +63,18 @@ def _compare(
     def measure(service: Service) -> Times:
         return service(new_database().address, count)
 
-    services = {"leasekit": _run_leasekit, peer: run_peer, OTHER_THREAD: _run_on_other_thread}
+    services = {"leasekit": _run_leasekit, peer: run_peer}
     candidates = {name: partial(measure, service) for name, service in services.items()}
     rounds = alternate(candidates, settings.rounds)
     for step in (*Times._fields, "total"):
         seconds = {name: [getattr(each, step) for each in rounds[name]] for name in services}
         for name, values in seconds.items():
             print_result(f"{step}: {name}", [1e6 * each / count for each in values], "µs", digits=0)
-        for name in "leasekit", OTHER_THREAD:
-            print_result(f"{step}: rate of {name}", ratios(seconds[peer], seconds[name]))
+        print_result(f"{step}: rate / {peer}", ratios(seconds[peer], seconds["leasekit"]))
 
 
 def measure_limit(settings: QueueSettings) -> None:
-    """Measure the same path with and without a `limit` that no job reaches."""
+    """Measure the same worker with and without a `limit` that no job reaches."""
     for name, databases in BACKENDS.items():
         with skip_if_unavailable(f"limit on {name}"), databases() as new_database:
             print(f"limit: {settings.scaling_jobs} jobs on {name}")
@@ -85,14 +82,12 @@ def measure_limit(settings: QueueSettings) -> None:
 
 
 def _compare_limits(new_database: DatabaseFactory, settings: QueueSettings) -> None:
-    def measure(limit: float | None) -> Times:
-        return _run_leasekit(new_database().address, settings.scaling_jobs, limit)
+    def measure(limit: float | None) -> float:
+        return _run_leasekit(new_database().address, settings.scaling_jobs, limit).work
 
     candidates = {"without": partial(measure, None), "with": partial(measure, LIMIT_SECONDS)}
-    rounds = alternate(candidates, settings.limit_rounds)
-    for step in "work", "total":
-        seconds = {name: [getattr(each, step) for each in rounds[name]] for name in candidates}
-        print_result(f"{step}: rate with / without", ratios(seconds["without"], seconds["with"]))
+    seconds = alternate(candidates, settings.limit_rounds)
+    print_result("work: rate with / without", ratios(seconds["without"], seconds["with"]))
 
 
 def _time_steps(
@@ -125,11 +120,6 @@ def _run_leasekit(address: str, count: int, limit: float | None = None) -> Times
             lambda: leasekit.work(lambda held: held.payload + 1, db=db, limit=limit),
             lambda number: leasekit.result(f"job/{number}", db=db) == number + 1,
         )
-
-
-def _run_on_other_thread(address: str, count: int) -> Times:
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(_run_leasekit, address, count).result()
 
 
 def _run_huey(address: str, count: int) -> Times:

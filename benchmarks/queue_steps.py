@@ -21,7 +21,7 @@ from leasekit import Held, hold, sql
 
 def compare_steps(settings: QueueSettings) -> None:
     """Print the cost of an effect and of `fence` on each route to PostgreSQL."""
-    for name in settings.select((DIRECT, POOLED, DELAYED)):
+    for name in DIRECT, POOLED, DELAYED:
         with skip_if_unavailable(f"steps, {name}"), open_route(name) as route:
             print(f"steps, {name}")
             with skip_if_unavailable("DBOS"):
@@ -85,14 +85,11 @@ def _compare_transactions(route: Route, settings: QueueSettings) -> None:
 
     with (
         psycopg.connect(url, autocommit=True, prepare_threshold=None) as connection,
-        hold("same", once=True, db=url) as same,
-        hold("other", once=True, db=route.new_url()) as other,
+        hold("transactions", once=True, db=url) as holder,
     ):
         connection.execute("CREATE TABLE item (number integer)")
         sql.create_tables(connection)
-        holders = {"unfenced": None, "fenced, one database": same}
-        if route.name != DIRECT:  # bench_fence.py measures that case
-            holders["fenced, two databases"] = other
+        holders = {"unfenced": None, "fenced": holder}
         candidates = {
             label: partial(_time_steps, partial(insert, held), settings.steps)
             for label, held in holders.items()
@@ -101,5 +98,4 @@ def _compare_transactions(route: Route, settings: QueueSettings) -> None:
     require_rows(url, "item", len(holders) * settings.steps * settings.peer_rounds)
     for label, seconds in times.items():
         print_result(f"transaction, {label}", [each * 1e6 for each in seconds], "µs", digits=0)
-        if holders[label]:
-            print_result("  time / unfenced", ratios(seconds, times["unfenced"]))
+    print_result("  time / unfenced", ratios(times["fenced"], times["unfenced"]))

@@ -25,7 +25,6 @@ from leasekit import Held
 from leasekit.tasks import Tasks
 
 OTHER_TASKS: Final = 20
-SLOTS: Final = 1, 8
 LOCKED_SLOTS: Final = 8
 
 
@@ -54,12 +53,10 @@ class Candidate:
         self._add = tasks.task(lock="lock" if kind == "locked" else None)(welcome).add
         self._work = tasks.work
 
-    def run_round(self, jobs: int, slots: int) -> tuple[float, float]:
-        """Return the seconds to add a job, and to run one."""
-        started = time.perf_counter()
+    def run_round(self, jobs: int, slots: int) -> float:
+        """Add jobs, and return the seconds to run one."""
         for _ in range(jobs):
             self._add(next(self._numbers))
-        add_seconds = time.perf_counter() - started
         self._database.analyze_new_tables()
         started = time.perf_counter()
         self._work(concurrency=slots)
@@ -68,40 +65,33 @@ class Candidate:
         done = "SELECT count(*) FROM leases_queue WHERE state = 'done' AND epoch = 1"
         if self._database.execute(done) != [(self._added_count,)]:
             raise SystemExit("a job did not run exactly once")
-        return add_seconds / jobs, work_seconds / jobs
+        return work_seconds / jobs
 
 
 def measure_tasks(settings: QueueSettings) -> None:
-    """Print a task's rates relative to a plain job's, and the time per job behind a lock."""
-    for backend, databases in settings.select(list(BACKENDS.items())):
+    """Print a task's rate relative to a plain job's, and the time per job behind a lock."""
+    for backend, databases in BACKENDS.items():
         with skip_if_unavailable(f"tasks on {backend}"), databases() as new_database:
             print(f"tasks: {settings.throughput_jobs} jobs on {backend}")
-            for slots in SLOTS:
-                _compare_with_plain_jobs(new_database, slots, settings)
+            _compare_with_plain_jobs(new_database, settings)
             _measure_lock(new_database, settings)
 
 
-def _compare_with_plain_jobs(
-    new_database: DatabaseFactory, slots: int, settings: QueueSettings
-) -> None:
+def _compare_with_plain_jobs(new_database: DatabaseFactory, settings: QueueSettings) -> None:
     with ExitStack() as stack:
         candidates = {kind: Candidate(stack, new_database(), kind) for kind in ("task", "plain")}
         rounds = {
-            kind: partial(candidate.run_round, settings.throughput_jobs, slots)
+            kind: partial(candidate.run_round, settings.throughput_jobs, slots=1)
             for kind, candidate in candidates.items()
         }
         alternate(rounds, 1)  # to warm up
-        results = alternate(rounds, settings.history_rounds)
-    if slots == SLOTS[0]:
-        print_times("add", {kind: [add for add, _ in each] for kind, each in results.items()})
-    label = f"work, concurrency {slots}"
-    print_times(label, {kind: [work for _, work in each] for kind, each in results.items()})
+        print_times("work", alternate(rounds, settings.history_rounds))
 
 
 def _measure_lock(new_database: DatabaseFactory, settings: QueueSettings) -> None:
     def drain(jobs: int) -> float:
         with ExitStack() as stack:
-            return Candidate(stack, new_database(), "locked").run_round(jobs, LOCKED_SLOTS)[1]
+            return Candidate(stack, new_database(), "locked").run_round(jobs, LOCKED_SLOTS)
 
     few, many = settings.effect_counts
     seconds = alternate({jobs: partial(drain, jobs) for jobs in (few, many)}, settings.rounds)

@@ -32,7 +32,7 @@ def compare_processes(settings: QueueSettings) -> None:
             require_package(name)
             peers[name] = program
     queues = {"leasekit": programs.LEASEKIT, **peers}
-    for processes in settings.select((1, CONCURRENCY)):
+    for processes in 1, CONCURRENCY:
         print(f"huey: throughput on SQLite with {processes} worker process(es)")
         with sqlite_databases() as new_database:
             rates = _measure_rates(queues, new_database, settings, processes=processes)
@@ -68,7 +68,7 @@ def _compare_concurrent(
     """Compare one concurrent worker of each queue with the last queue's, for each length of job."""
     *ours, peer = queues
     options = {"concurrency": CONCURRENCY}
-    for milliseconds in settings.select(JOB_MILLISECONDS):
+    for milliseconds in JOB_MILLISECONDS:
         print(f" jobs of {milliseconds} ms")
         rates = _measure_rates(
             queues, new_database, settings, options=options, job_seconds=milliseconds / 1000

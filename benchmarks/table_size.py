@@ -1,9 +1,7 @@
-"""Measure the effect of table size on call times, and the storage overhead per row."""
+"""Measure the effect of table size on the time of a claim."""
 
 import random
-import shutil
 import sqlite3
-import tempfile
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
@@ -15,48 +13,38 @@ from benchmarks.timing import (
     BenchmarkSettings,
     check_result,
     compare_times,
-    rounded,
     time_calls,
 )
-from leases import FencedSink, Lease, LeaseTable
+from leases import LeaseTable
 
-REQUIRED_BYTES_PER_RESOURCE: Final = 8_000  # includes a safety margin
-SINK_VALUES: Final = {"a few bytes": "value", "3 KB": "v" * 3000}
 NAME_LENGTH: Final = 8
 OWNER: Final = "A"
 INITIAL_EPOCH: Final = 2
 START_MS: Final = 1_764_000_000_000  # a realistic time, because small integers take less space
 STRIDE: Final = 7919  # a prime, which spreads consecutive calls across the table
 INSERT_LEASE: Final = f"INSERT INTO lease VALUES (?, '{OWNER}', {INITIAL_EPOCH}, ?, NULL)"
-INSERT_SINK: Final = f"INSERT INTO sink VALUES (?, {INITIAL_EPOCH}, {INITIAL_EPOCH}, 0, ?)"
 
 
-def measure_table_size(
-    directory: Path, settings: BenchmarkSettings
-) -> tuple[Results, dict[str, float]]:
-    """Return the call times relative to the smallest table, and the overhead in bytes per row."""
-    results: Results = {}
-    overhead = {}
-    largest = max(settings.table_sizes)
-    for label, value in SINK_VALUES.items():
-        with tempfile.TemporaryDirectory(dir=directory) as scratch, ExitStack() as stack:
-            if largest * REQUIRED_BYTES_PER_RESOURCE > shutil.disk_usage(scratch).free:
-                results[f"{label}, {largest} resources"] = "left out: there is no room for them"
-                continue
-            stores = {}
-            for size in settings.table_sizes:
-                stem = Path(scratch, str(size))
-                populate(stem, size, value)
-                stores[size] = (
-                    stack.enter_context(LeaseTable(f"{stem}.lease")),
-                    stack.enter_context(FencedSink(f"{stem}.sink")),
-                )
-            for name, ratio in compare_sizes(stores, value, settings).items():
-                results[f"{label}, {name}"] = ratio
-            stem = Path(scratch, str(largest))
-            overhead["lease, none"] = row_overhead(stem, "lease", NAME_LENGTH + len(OWNER))
-            overhead[f"sink, {label}"] = row_overhead(stem, "sink", NAME_LENGTH + len(value))
-    return results, overhead
+def measure_table_size(directory: Path, settings: BenchmarkSettings) -> Results:
+    """Time claims in alternating rounds, in the large table relative to the small one."""
+    times: dict[int, list[float]] = {size: [] for size in settings.table_sizes}
+    warmup_rounds = 3 + WARMUP_COMMITS // settings.calls_per_round
+    with ExitStack() as stack:
+        tables = {}
+        for size in settings.table_sizes:
+            path = directory / f"{size}.db"
+            populate(path, size)
+            tables[size] = stack.enter_context(LeaseTable(path))
+        for round_number in range(warmup_rounds + settings.rounds):
+            start = round_number * settings.calls_per_round + 1
+            iterations = range(start, start + settings.calls_per_round)
+            for size, table in tables.items():
+                names = [resource_name(STRIDE * iteration % size) for iteration in iterations]
+                seconds = time_claims(table, names, round_number)
+                if round_number >= warmup_rounds:
+                    times[size].append(seconds)
+    small, large = settings.table_sizes
+    return {"claim": compare_times(times[large], times[small])}
 
 
 def resource_name(number: int) -> str:
@@ -64,79 +52,28 @@ def resource_name(number: int) -> str:
     return str(number).zfill(NAME_LENGTH)
 
 
-def populate(stem: Path, size: int, value: str) -> None:
-    """Create STEM.lease and STEM.sink with `size` rows each, using bulk inserts."""
+def populate(path: Path, size: int) -> None:
+    """Create a lease table with `size` rows, using a bulk insert."""
     names = [resource_name(number) for number in range(size)]
     random.Random(size).shuffle(names)  # sorted inserts would pack the pages unrealistically well
-    for table_name, create, insert, rows in (
-        ("lease", leases.CREATE_LEASE, INSERT_LEASE, ((name, START_MS) for name in names)),
-        ("sink", leases.CREATE_SINK, INSERT_SINK, ((name, value) for name in names)),
-    ):
-        with closing(sqlite3.connect(f"{stem}.{table_name}", isolation_level=None)) as connection:
-            connection.execute("PRAGMA journal_mode = OFF")
-            connection.execute("PRAGMA synchronous = OFF")
-            connection.execute("PRAGMA cache_size = -1000000")
-            connection.execute(create)
-            connection.execute("BEGIN")
-            connection.executemany(insert, rows)
-            connection.execute("COMMIT")
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        connection.execute("PRAGMA journal_mode = OFF")
+        connection.execute("PRAGMA synchronous = OFF")
+        connection.execute("PRAGMA cache_size = -1000000")
+        connection.execute(leases.CREATE_LEASE)
+        connection.execute("BEGIN")
+        connection.executemany(INSERT_LEASE, ((name, START_MS) for name in names))
+        connection.execute("COMMIT")
 
 
-def compare_sizes(
-    stores: dict[int, tuple[LeaseTable, FencedSink]], value: str, settings: BenchmarkSettings
-) -> Results:
-    """Time the stores of each size in alternating rounds, relative to the smallest."""
-    times: dict[tuple[str, int], list[float]] = {}
-    warmup_rounds = 3 + WARMUP_COMMITS // settings.calls_per_round
-    for round_number in range(warmup_rounds + settings.rounds):
-        start = round_number * settings.calls_per_round + 1
-        iterations = range(start, start + settings.calls_per_round)
-        for size, (table, sink) in stores.items():
-            names = [resource_name(STRIDE * iteration % size) for iteration in iterations]
-            for call, seconds in time_round(table, sink, names, value, round_number).items():
-                if round_number >= warmup_rounds:
-                    times.setdefault((call, size), []).append(seconds)
-    smallest = min(stores)
-    return {
-        f"{call} at {size}": compare_times(times[call, size], times[call, smallest])
-        for call, size in times
-        if size != smallest
-    }
-
-
-def time_round(
-    table: LeaseTable, sink: FencedSink, names: list[str], value: str, round_number: int
-) -> dict[str, float]:
-    """Claim, renew and write each resource, and return the total seconds for each kind of call."""
+def time_claims(table: LeaseTable, names: list[str], round_number: int) -> float:
+    """Claim each resource, and return the total seconds."""
     now = START_MS + 10 * round_number  # the leases of earlier rounds have expired
-    epoch = INITIAL_EPOCH + 1 + round_number
-    held: dict[int, Lease] = {}
+    claimed = []
 
     def claim(index: int) -> None:
-        lease = table.claim(names[index], OWNER, now=now, ttl=1)
-        if lease is not None:
-            held[index] = lease
+        claimed.append(table.claim(names[index], OWNER, now=now, ttl=1))
 
-    def renew(index: int) -> None:
-        table.renew(held[index], now=now, ttl=5)
-
-    def write(index: int) -> None:
-        sink.write(names[index], epoch, value)
-
-    indexes = range(len(names))
-    seconds = {
-        "claim": time_calls(claim, indexes),
-        "renew": time_calls(renew, indexes),
-        "write": time_calls(write, indexes),
-    }
-    check_result("claims", len(held), len(set(names)))
+    seconds = time_calls(claim, range(len(names)))
+    check_result("refused claims", claimed.count(None), 0)
     return seconds
-
-
-def row_overhead(stem: Path, table_name: str, payload_bytes: int) -> float:
-    """Return the database size per row, minus the bytes of the caller's own data."""
-    with closing(sqlite3.connect(f"{stem}.{table_name}")) as connection:
-        (page_count,) = connection.execute("PRAGMA page_count").fetchone()
-        (page_size,) = connection.execute("PRAGMA page_size").fetchone()
-        (row_count,) = connection.execute(f"SELECT count(*) FROM {table_name}").fetchone()
-    return rounded(page_count * page_size / row_count - payload_bytes)

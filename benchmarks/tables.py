@@ -9,7 +9,7 @@ from typing import Any, Final
 
 Results = dict[str, Any]  # the JSON results of a run, or a section of them
 
-SKIPPED: Final = "skipped"  # a missing package, or too little disk space
+SKIPPED: Final = "skipped"  # a missing package
 TIMES: Final = "\N{MULTIPLICATION SIGN}"
 # Display names for the keys and values of measured.json.
 WORKLOADS: Final = {"own resources": "one per process", "one resource": "one shared"}
@@ -43,18 +43,16 @@ def render_speed(results: Results) -> str:
     disk = results["disks"]["disk"]
     overhead = disk["calls"]["claim"]["ratio"]
     rate = disk["contention"]["own resources, leases.py"]["cycles a second"]
+    scaling = disk["growth"]["claim"]["ratio"]
     rounded_rate = float(f"{rate:.2g}")
     bullets = [
         f"- A claim takes {overhead:.1f} times as long as the equivalent hand-written SQL.",
         f"- Eight processes on {results['machine']['cores']} cores claim and release about "
         f"{rounded_rate:,.0f} leases per second in total, "
         "each process using a different name.",
+        f"- A claim takes {scaling:.2f} times as long in a table of "
+        f"{largest:,} leases as in a table of {smallest:,}.",
     ]
-    if scaling := disk["growth"].get(f"a few bytes, claim at {largest}"):
-        bullets.append(
-            f"- A claim takes {scaling['ratio']:.2f} times as long in a table of "
-            f"{largest:,} leases as in a table of {smallest:,}."
-        )
     return "\n".join(bullets)
 
 

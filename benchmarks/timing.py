@@ -22,7 +22,7 @@ class BenchmarkSettings(NamedTuple):
     peer_rounds: int
     peer_cycles_per_round: int
     contention_seconds: float
-    table_sizes: tuple[int, ...]
+    table_sizes: tuple[int, int]  # the baseline first
     startup_rounds: int
 
 
