@@ -14,7 +14,7 @@ from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 
 from leasekit import GiveUp, NotPerformed, Retry, retry
-from leasekit.records.steps import store
+from leasekit.agents.replay import stored_calls
 from leasekit.testing import run_job
 from tests.holds.effects.support import EffectTestCase
 from tests.integration.support.backend import PostgresQueueTestCase
@@ -152,7 +152,7 @@ class InterruptTest(EffectTestCase):
         def new_node(held):
             return lambda state: {"messages": [self.wrap(held)("A"), self.refund("B")]}
 
-        with mock.patch.object(store, "add_positions"):  # which 0.21.0 does not have
+        with mock.patch.object(stored_calls, "add_positions"):  # which 0.21.0 does not have
             self.assertEqual(self.converse(new_node), ["paid", "declined"])
 
     def test_step_that_asked_under_the_previous_release_is_the_only_asker(self):
@@ -165,7 +165,7 @@ class InterruptTest(EffectTestCase):
 
             return node
 
-        with mock.patch.object(store, "add_positions"):
+        with mock.patch.object(stored_calls, "add_positions"):
             self.assert_gives_up(new_node)
 
     def test_replay_does_not_pass_its_answer_to_a_question_outside_any_step(self):

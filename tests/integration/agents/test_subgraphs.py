@@ -16,6 +16,7 @@ from langgraph.func import task
 from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import GiveUp, NotPerformed, Retry
+from leasekit.agents.replay import stored_calls
 from leasekit.records.steps import store
 from leasekit.testing import run_job
 from tests.holds.effects.support import EffectTestCase
@@ -220,7 +221,7 @@ class SubgraphTest(EffectTestCase):
         def new_node(held):
             def check(key):
                 outage = sqlite3.OperationalError("database is locked")
-                with mock.patch.object(store, "add_positions", side_effect=outage):
+                with mock.patch.object(stored_calls, "add_positions", side_effect=outage):
                     return self.new_subgraph().invoke({"text": "A"})["text"]
 
             def node(state):
