@@ -149,9 +149,9 @@ def index_group(item: griffe.Object) -> str:
 
 
 def reading_order(item: griffe.Object) -> tuple[bool, bool, bool, int, str]:
-    """Sort `leases` in source order; elsewhere, put functions first and exceptions last."""
+    """Put functions first and exceptions last, but in `leases` classes first and helpers last."""
     if item.module.path == "leases":
-        return True, True, True, item.lineno or 0, item.name
+        return True, item.name in EXTRA_NAMES["leases"], item.is_function, item.lineno or 0, ""
     is_error = isinstance(item, griffe.Class) and "LeasesError" in [c.name for c in item.mro()]
     return False, is_error, item.is_class, 0, item.name
 
