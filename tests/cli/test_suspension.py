@@ -18,14 +18,14 @@ from tests.support.slow import slow
 # The renewal thread creates a marker file in each transaction, and pauses there.
 SLOW_TRANSACTIONS: Final = """
 import leases, pathlib, threading, time
-check = leases._Database._check_file
+check = leases._Database.check_file
 def pause_then_check(database):
     is_main = threading.current_thread() is threading.main_thread()
     if database.connection.in_transaction and not is_main:
         pathlib.Path("in_transaction").touch()
         time.sleep(0.03)
     check(database)
-leases._Database._check_file = pause_then_check"""
+leases._Database.check_file = pause_then_check"""
 # Every renewal is refused, as after a long pause, so the lease expires and is claimed again.
 REFUSE_RENEWALS: Final = """
 from leasekit.records.leases import grants

@@ -1,5 +1,6 @@
-"""The documented names exist, and the exceptions behave alike."""
+"""The documented names exist, `leasekit` needs few others, and the exceptions behave alike."""
 
+import ast
 import pickle
 import pkgutil
 import re
@@ -41,6 +42,35 @@ class DocumentedNamesTest(unittest.TestCase):
                     pkgutil.resolve_name(name)
                 except ModuleNotFoundError as error:
                     self.assertIn(error.name, ("psycopg", "langgraph", "asgiref"))
+
+
+def leasekit_nodes(containing):
+    """Yield the syntax nodes of each module of `leasekit` in which a pattern occurs."""
+    for path in ROOT.glob("leasekit/**/*.py"):
+        if re.search(containing, source := path.read_text("utf-8")):
+            yield from ast.walk(ast.parse(source))
+
+
+@slow
+class InternalInterfaceTest(unittest.TestCase):
+    def test_leasekit_uses_exactly_the_listed_names_besides_the_documented_ones(self):
+        used = set()
+        for node in leasekit_nodes("(from|import) leases"):
+            match node:
+                case ast.ImportFrom(module="leases", names=aliases):
+                    used.update(alias.name for alias in aliases)
+                case ast.Attribute(value=ast.Name(id="leases"), attr=name) if name in vars(leases):
+                    used.add(name)
+        documented = {name.removeprefix("leases:") for name in documented_names()}
+        listed = " ".join(leases._INTERNAL_INTERFACE.values()).split()
+        self.assertCountEqual(used - documented - {"__file__", "__version__"}, listed)
+
+    def test_modules_that_have_a_connection_use_no_private_attribute_of_another_object(self):
+        nodes = leasekit_nodes("SessionTable|SessionDatabase")
+        attributes = {ast.unparse(node) for node in nodes if isinstance(node, ast.Attribute)}
+        self.assertIn("self._db.query", attributes)
+        private = [each for each in attributes if re.search(r"(?<!^self)\._[a-z]\w*$", each)]
+        self.assertEqual(private, [])
 
 
 class PublicApiTest(QueueTestCase):

@@ -12,17 +12,12 @@ checkpoint at the same frame, so that two which overlap write the same version o
 
 import sqlite3
 import struct
-import sys
 import time
 from contextlib import closing
-from functools import partial
 from typing import Final, NamedTuple
 
 from leasekit.backends.sqlite.disk_space import lacks_room
-from leases import CONNECT_OPTIONS, FULL_FSYNC, OPEN_WAL, WAL_WRITE_LOCK, _Database
-
-if sys.platform != "win32":
-    import fcntl
+from leases import FULL_FSYNC, SessionDatabase
 
 CHECK_SECONDS: Final = 1.0
 MAX_BACKOFF_SECONDS: Final = 60.0  # a checkpoint can write most of the WAL before it fails
@@ -50,7 +45,7 @@ class _WalIndex(NamedTuple):
 class IdleCheckpoint:
     """Keeps the WAL of one connection's database small, without taking the write lock."""
 
-    def __init__(self, database: _Database) -> None:
+    def __init__(self, database: SessionDatabase) -> None:
         self._database = database
         self._check_at = 0.0
         self._backoff_seconds = 0.0
@@ -69,10 +64,8 @@ class IdleCheckpoint:
 
     def close(self) -> None:
         """Clear a lock that an interrupt has left, which would keep the WAL from restarting."""
-        locks = self._database._locks
-        if locks.shm:
-            for lock in READ_LOCKS:
-                locks.shm.release(lock, locks)
+        for lock in READ_LOCKS:
+            self._database.release_shm_lock(lock)
 
     def _check(self) -> bool:
         """Checkpoint if necessary. Return whether the very next poll should check again."""
@@ -86,16 +79,11 @@ class IdleCheckpoint:
         # after a large import, and SQLite refuses that during another one.
         if not (was_large and self._has_room(index)):
             return False
-        if self._has_other_writer():  # which may be archiving the files
+        if self._database.has_other_writer():  # which may be archiving the files
             return True
         self._checkpoint()
         # A transaction that began before everything was copied does not restart the WAL.
         return not self._read_index().needs_checkpoint()
-
-    def _has_other_writer(self) -> bool:
-        """Return whether another program's connection is known to hold the write lock."""
-        shm = self._database._locks.shm
-        return shm is not None and shm.find_holder(fcntl.F_RDLCK, WAL_WRITE_LOCK) is not None
 
     def _has_room(self, index: _WalIndex) -> bool:
         """Return whether the copy may fit. One that fails would leave the disk full."""
@@ -103,8 +91,7 @@ class IdleCheckpoint:
 
     def _read_index(self) -> _WalIndex:
         """Return the state of the WAL. It seems empty with a rollback journal, and on Windows."""
-        locks = self._database._locks
-        header = locks.header(INDEX_FORMAT.size) if locks.is_wal else b""
+        header = self._database.read_shm(INDEX_FORMAT.size)
         if len(header) < INDEX_FORMAT.size:
             return _WalIndex(0, 0, b"", 0, {})
         page_bytes, frames, pages, salts, copied_frames, *marks = INDEX_FORMAT.unpack(header)
@@ -114,15 +101,15 @@ class IdleCheckpoint:
         return _WalIndex(database_bytes, frames, salts, copied_frames, read_marks)
 
     def _checkpoint(self) -> None:
-        connect = partial(sqlite3.connect, self._database.path, timeout=0, **CONNECT_OPTIONS)
-        self._database._check_file()  # or connecting could create a file
+        connect = self._database.connect_again
+        self._database.check_file()  # or connecting could create a file
         with closing(connect()) as reader, closing(connect()) as checkpointer:
-            self._database._check_file()  # or the WAL could be copied into another database
+            self._database.check_file()  # or the WAL could be copied into another database
             checkpointer.execute(FULL_FSYNC)
             for _ in range(MAX_PASSES):
                 copied_before = self._read_index().copied_frames
                 reader.execute("BEGIN")
-                reader.execute(OPEN_WAL).fetchall()
+                reader.execute("PRAGMA schema_version").fetchall()  # any read takes a slot
                 self._copy_frames(checkpointer)
                 reader.execute("COMMIT")
                 index = self._read_index()
@@ -136,12 +123,10 @@ class IdleCheckpoint:
         if not marks:
             return
         lock = max(marks, key=marks.__getitem__)
-        locks = self._database._locks
-        try:
-            is_locked = not locks.shm or locks.shm.acquire(fcntl.F_RDLCK, lock, locks)
+
+        def copy() -> None:
             # Until the slot is locked, another checkpoint can mark it as unused.
-            if is_locked and lock in self._read_index().read_marks:
+            if lock in self._read_index().read_marks:
                 checkpointer.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-        finally:
-            if locks.shm:
-                locks.shm.release(lock, locks)
+
+        self._database.call_with_shm_lock(lock, copy)
