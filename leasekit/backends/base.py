@@ -26,6 +26,9 @@ Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
 Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its parameters
 Row = tuple[Any, ...]
+# A query that runs if a statement has skipped one of its names, and a function that takes the rows
+# and can raise an exception to roll back.
+Check = tuple[str, Callable[[Iterable[Row]], None]]
 Wait = Callable[[int | None], None]  # sleeps for a time, or until that descriptor is readable
 
 
@@ -48,7 +51,7 @@ class Dialect(dict[str, str]):
         {schema}                      nothing, because a session selects its schema itself
         {frequent}                    a comment that lets a server prepare the statement
 
-    Statements for `Session.execute_for_names` can also use `WHERE column {in_names}` and
+    Statements for a list of names can also use `WHERE column {in_names}` and
     `SELECT {each_name}, {each_value} {from_names}`. Any other placeholder is a parameter of that
     name. PostgreSQL's backend removes SQLite's `INDEXED BY` clause.
     """
@@ -75,28 +78,22 @@ class ServerLocation(NamedTuple):
     quoted_schema: str
 
 
-class BulkChange(NamedTuple):
-    """The argument of `Session.execute_for_names`."""
+class Announcement(NamedTuple):
+    """Whose workers to wake after an insert."""
 
-    names: Sequence[str]
-    statements: Sequence[str]
+    queue: str
+    unless: str  # a condition in SQL, under which a server can save that round trip
+
+
+class JobInsert(NamedTuple):
+    """An insert of jobs that have the same options. It skips a name that exists."""
+
+    statement: str
+    # Its form with `{each_number}` and `{added_at}`; see `leasekit.backends.postgres.insert_order`.
+    numbered: str
     parameters: Parameters
-    # A query for the same names, and a function that takes its rows and can raise an exception to
-    # roll back. They may be omitted if the first statement skipped no name.
-    check: tuple[str, Callable[[Iterable[Row]], None]] | None = None
-    # If the only statement adds jobs, its form with `{each_number}` and the parameter `added_at`.
-    # See `leasekit.backends.postgres.insert_order`.
-    numbered_insert: str = ""
-    values: Sequence[str | None] = ()  # one for each name; without them, `{each_value}` is NULL
-    numbers: Sequence[int] = ()  # likewise for `{each_number}`; the backend supplies them
-    # If it adds jobs that are due: their queue, to be announced, and a condition under which a
-    # server can save that round trip.
-    announcement: tuple[str, str] | None = None
-
-    def to_single_query(self) -> tuple[str, dict[str, str | int | None]]:
-        """Return the only statement, with the parameters for the only name."""
-        (template,), (name,), (value,) = self.statements, self.names, self.values or [None]
-        return template, {**self.parameters, "name": name, "value": value}
+    check: Check | None
+    announcement: Announcement | None  # None if the jobs are not due
 
 
 class RowUpdate(NamedTuple):
@@ -212,8 +209,21 @@ class Session(Protocol):
         What it has read is then durable too, even if it has changed nothing.
         """
 
-    def execute_for_names(self, change: BulkChange) -> list[int]:
-        """Run statements for many names in one transaction; return each one's changed row count."""
+    def execute_for_names(
+        self, statements: Sequence[str], parameters: Parameters, names: Sequence[str], check: Check
+    ) -> int:
+        """Run statements for many names in one transaction; return the first one's row count."""
+
+    def insert_job(self, insert: JobInsert, name: str) -> bool:
+        """Add and announce a job, and return whether it is new. A new one takes one statement."""
+
+    def insert_jobs(
+        self, insert: JobInsert, names: Sequence[str], payloads: Sequence[str | None] = ()
+    ) -> int:
+        """Add and announce jobs in one transaction, and return how many are new.
+
+        `payloads` has the `{each_value}` of each name. Without them, that is NULL.
+        """
 
     def insert_group(self, insert: GroupInsert, jobs: Iterable[Parameters]) -> set[str] | None:
         """Add and announce jobs with distinct names in one transaction, and return the new names.

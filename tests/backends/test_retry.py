@@ -275,7 +275,5 @@ class RetryTest(HoldTestCase):
 
     def test_add_is_not_repeated_after_a_lost_reply(self):
         # A second try would report that no job was added.
-        with mock.patch.object(
-            SQLiteSession, "execute_for_names", side_effect=[OutcomeUnknown(), [0]]
-        ):
+        with mock.patch.object(SQLiteSession, "insert_job", side_effect=[OutcomeUnknown(), False]):
             self.assertRaises(OutcomeUnknown, add, "job")

@@ -1,12 +1,20 @@
 """Split a change of many names into pieces, each of which fits in a statement's timeout."""
 
 import json
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import zip_longest
 from operator import itemgetter
 from typing import Final
 
-from leasekit.backends.base import QUEUE_TABLE, BulkChange, GroupInsert, Parameters, Query, Row
+from leasekit.backends.base import (
+    QUEUE_TABLE,
+    Check,
+    GroupInsert,
+    JobInsert,
+    Parameters,
+    Query,
+    Row,
+)
 from leasekit.backends.postgres import insert_order
 
 Select = Callable[[list[Query]], list[list[Row]]]
@@ -26,12 +34,12 @@ _FROM_ONE_NAME: Final = f"FROM ({SHARE_CHANGES}, {{name}} AS name, {{value}} AS 
 WAIT_BRIEFLY: Final = "SET LOCAL lock_timeout = '50ms'"
 
 
-def single_insert(change: BulkChange) -> Query:
+def single_insert(insert: JobInsert, name: str) -> Query:
     """Return an insert of one job, which also takes the lock. Its row says whether to announce."""
-    template, parameters = change.to_single_query()
-    is_needless = change.announcement[1] if change.announcement else "TRUE"
-    insert = template.replace("{from_names}", _FROM_ONE_NAME)
-    return f"{insert} RETURNING NOT {is_needless}", parameters
+    is_needless = insert.announcement.unless if insert.announcement else "TRUE"
+    statement = insert.statement.replace("{from_names}", _FROM_ONE_NAME)
+    parameters = {**insert.parameters, "name": name, "value": None}
+    return f"{statement} RETURNING NOT {is_needless}", parameters
 
 
 def group_insert(insert: GroupInsert, jobs: Iterable[Parameters]) -> list[Query]:
@@ -40,52 +48,84 @@ def group_insert(insert: GroupInsert, jobs: Iterable[Parameters]) -> list[Query]
     return [(WAIT_BRIEFLY, {}), (SHARE_CHANGES, {}), (insert.many, {"jobs": in_order})]
 
 
-def split_names(change: BulkChange) -> list[slice]:
-    """Return the positions of the names in at least one piece."""
-    shared_size = sum(len(str(value)) for value in change.parameters.values())
-    pieces, start, size = [], 0, 0
-    for end, (name, value) in enumerate(zip_longest(change.names, change.values), 1):
-        size += len(name) + len(value or "") + shared_size
-        if end - start == MAX_PIECE_NAMES or size >= MAX_PIECE_BYTES or end == len(change.names):
-            pieces.append(slice(start, end))
-            start, size = end, 0
-    return pieces or [slice(0)]
+class Pieces:
+    """Statements for a list of names, which is divided into at least one piece."""
+
+    def __init__(
+        self,
+        statements: Sequence[str],
+        parameters: Parameters,
+        names: Sequence[str],
+        values: Sequence[str | None] = (),
+        numbers: Sequence[int] = (),
+    ) -> None:
+        self._counting = [COUNT_CHANGES.format(statement) for statement in statements]
+        self._parameters = parameters
+        self._names, self._values, self._numbers = names, values, numbers
+        self._pieces = list(self._split()) or [slice(0)]
+
+    def _split(self) -> Iterator[slice]:
+        shared_size = sum(len(str(value)) for value in self._parameters.values())
+        start, size = 0, 0
+        for end, (name, value) in enumerate(zip_longest(self._names, self._values), 1):
+            size += len(name) + len(value or "") + shared_size
+            if end - start == MAX_PIECE_NAMES or size >= MAX_PIECE_BYTES or end == len(self._names):
+                yield slice(start, end)
+                start, size = end, 0
+
+    def first_queries(self) -> list[Query]:
+        """Return the statements for the first piece, which can share the round trip of BEGIN."""
+        return self._queries(self._counting, self._pieces[0])
+
+    def finish(self, first_results: list[list[Row]], check: Check | None, select: Select) -> int:
+        """Run the other pieces and the check, and return the first statement's row count."""
+        others = (select(self._queries(self._counting, piece)) for piece in self._pieces[1:])
+        count: int = sum(rows[0][0] for rows, *_ in [first_results, *others])
+        if check and count < len(self._names):
+            template, check_rows = check
+            results = (select(self._queries([template], piece)) for piece in self._pieces)
+            check_rows(row for (rows,) in results for row in rows)
+        return count
+
+    def _queries(self, templates: Sequence[str], piece: slice) -> list[Query]:
+        lists = list_parameters(self._names[piece], self._values[piece], self._numbers[piece])
+        return [(template, {**self._parameters, **lists}) for template in templates]
 
 
-def sort_insert(change: BulkChange, now: int, select: Select) -> BulkChange:
-    """Return an insert of the same jobs in the order of their names, with reserved numbers."""
+def list_parameters(
+    names: Sequence[str], values: Sequence[str | None] = (), numbers: Sequence[int] = ()
+) -> Parameters:
+    """Return the parameters of `{from_names}` and `{in_names}`."""
+    return {
+        # A SQL_ASCII database refuses JSON's escapes for other characters.
+        "names": json.dumps(names, ensure_ascii=False),
+        "count": len(names),
+        "values": json.dumps(values),
+        "numbers": json.dumps(numbers),
+    }
+
+
+def sort_insert(
+    insert: JobInsert,
+    names: Sequence[str],
+    payloads: Sequence[str | None],
+    now: int,
+    select: Select,
+) -> Pieces:
+    """Return an insert of the jobs in the order of their names, with reserved numbers."""
     numbers: list[int] = []
-    for start in range(0, len(change.names), MAX_PIECE_NAMES):
-        parameters = {"count": min(MAX_PIECE_NAMES, len(change.names) - start)}
+    for start in range(0, len(names), MAX_PIECE_NAMES):
+        parameters = {"count": min(MAX_PIECE_NAMES, len(names) - start)}
         for statements in insert_order.WAYS_TO_RESERVE:
             (rows,) = select([(statement, parameters) for statement in statements])
             if rows:
                 break
         numbers += sorted(number for (number,) in rows)
-    positions = sorted(range(len(numbers)), key=change.names.__getitem__)
-    return change._replace(
-        statements=[change.numbered_insert],
-        parameters={**change.parameters, "added_at": now},
-        names=[change.names[position] for position in positions],
-        values=change.values and [change.values[position] for position in positions],
+    positions = sorted(range(len(numbers)), key=names.__getitem__)
+    return Pieces(
+        [insert.numbered],
+        {**insert.parameters, "added_at": now},
+        names=[names[position] for position in positions],
+        values=payloads and [payloads[position] for position in positions],
         numbers=[numbers[position] for position in positions],
     )
-
-
-def counting_queries(change: BulkChange, piece: slice) -> list[Query]:
-    """Return the queries that change one piece of the names, and count the changed rows."""
-    return piece_queries(change, [COUNT_CHANGES.format(each) for each in change.statements], piece)
-
-
-def piece_queries(change: BulkChange, templates: Sequence[str], piece: slice) -> list[Query]:
-    """Return the templates with the parameters for one piece of the names."""
-    # A SQL_ASCII database refuses JSON's escapes for other characters.
-    names = json.dumps(change.names[piece], ensure_ascii=False)
-    parameters = {
-        **change.parameters,
-        "names": names,
-        "count": len(change.names[piece]),
-        "values": json.dumps(change.values[piece]),
-        "numbers": json.dumps(change.numbers[piece]),
-    }
-    return [(template, parameters) for template in templates]

@@ -1,10 +1,10 @@
 """The transactions that add jobs, for one call or for a group of calls."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from leasekit.backends.base import BulkChange, Session
+from leasekit.backends.base import Announcement, JobInsert, Session
 from leasekit.backends.retry import retry_briefly
 from leasekit.errors import ServerError, TransactionConflict
 from leasekit.records import migrations
@@ -22,11 +22,14 @@ def add_jobs(
 
     `payloads` has one for each name, unless they share that of `options`.
     """
+    if len(names) != 1:
+        return _run(partial(session.insert_jobs, _to_insert(options), names, payloads), session)
+    if payloads:
+        options = options._replace(payload=payloads[0])
     try:
-        return _execute(_to_change(names, options, payloads), session)
+        return int(_run(partial(session.insert_job, _to_insert(options), names[0]), session))
     except OutcomeUnknown as error:
-        if len(names) == 1 and session.was_dropped(error):
-            options = options._replace(payload=payloads[0]) if payloads else options
+        if session.was_dropped(error):
             with suppress(ServerError):
                 if add_again(NewJob(names[0], options), session):
                     return 1
@@ -38,11 +41,11 @@ def add_again(job: NewJob, session: Session) -> bool:
 
     If so, the first insert was lost. Otherwise, nothing shows which call has added the job.
     """
-    change = _to_change([job.name], job.options, ())
+    insert = _to_insert(job.options)
     if job.options.origin:
-        parameters = {**change.parameters, "name_time": time_in(job.name)}
-        change = change._replace(statements=[sql.ADD_AGAIN], parameters=parameters, check=None)
-    return _execute(change, session) == 1
+        parameters = {**insert.parameters, "name_time": time_in(job.name)}
+        insert = insert._replace(statement=sql.ADD_AGAIN, parameters=parameters, check=None)
+    return _run(partial(session.insert_job, insert, job.name), session)
 
 
 def add_group(jobs: Iterable[NewJob], session: Session) -> set[str] | None:
@@ -63,24 +66,25 @@ def _prepare(session: Session) -> None:
     recorder_for(session)  # which creates the history's tables
 
 
-def _to_change(
-    names: Sequence[str], options: JobOptions, payloads: Sequence[str | None]
-) -> BulkChange:
-    add = sql.ADD if options.task else sql.ADD_PLAIN
-    check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
-    announcement = None if options.delay_ms else (options.queue, sql.HAS_BACKLOG)
-    parameters = options.to_parameters(is_plain=not options.task)
-    return BulkChange(names, [add], parameters, check, sql.ADD_NUMBERED, payloads, (), announcement)
+def _to_insert(options: JobOptions) -> JobInsert:
+    return JobInsert(
+        statement=sql.ADD if options.task else sql.ADD_PLAIN,
+        numbered=sql.ADD_NUMBERED,
+        parameters=options.to_parameters(is_plain=not options.task),
+        check=(sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)),
+        announcement=None if options.delay_ms else Announcement(options.queue, sql.HAS_BACKLOG),
+    )
 
 
-def _execute(change: BulkChange, session: Session) -> int:
-    def execute() -> int:
+def _run[Result](insert: Callable[[], Result], session: Session) -> Result:
+    """Prepare the queue and insert, and start again after a conflict."""
+
+    def try_once() -> Result:
         _prepare(session)
         try:
-            (count,) = session.execute_for_names(change)
+            return insert()
         except TransactionConflict:
             migrations.refuse_old_version(migrations.read_version(session))  # or a later one
             raise
-        return count
 
-    return retry_briefly(execute)
+    return retry_briefly(try_once)
