@@ -7,10 +7,11 @@ That `SystemExit` must stop the worker and requeue its job, whereas the handler'
 of the job. `is_shutdown` tells them apart by the frames of the traceback.
 """
 
-import inspect
 import signal
 from traceback import walk_tb
 from types import FrameType
+
+from leases import is_signal_handler
 
 
 class LimitExceeded(SystemExit):
@@ -31,23 +32,15 @@ def is_shutdown(error: BaseException | None) -> bool:
         if not isinstance(error, (Exception, LimitExceeded)):
             frames = (frame for frame, _ in walk_tb(error.__traceback__))
             members = getattr(error, "exceptions", ())  # of a BaseExceptionGroup
-            if any(map(_is_signal_handler, frames)) or any(map(is_shutdown, members)):
+            if any(map(_handles_signal, frames)) or any(map(is_shutdown, members)):
                 return True
         error = error.__context__
     return False
 
 
-def _is_signal_handler(frame: FrameType) -> bool:
-    """Return whether `frame` is a call of a signal handler.
-
-    Python passes the interrupted frame to a handler, which identifies even one that has uninstalled
-    itself. A handler that has deleted its arguments is recognized by its code.
-    """
-    names, varargs, _, variables = inspect.getargvalues(frame)
-    arguments = [variables.get(name) for name in names]
-    if varargs and isinstance(variables.get(varargs), tuple):
-        arguments.extend(variables[varargs])
-    if frame.f_back and any(argument is frame.f_back for argument in arguments):
+def _handles_signal(frame: FrameType) -> bool:
+    """Recognize a signal handler by its arguments or, if it has deleted those, by its code."""
+    if frame.f_back and is_signal_handler(frame, frame.f_back):
         return True
     handlers = map(signal.getsignal, signal.valid_signals())
     return any(getattr(handler, "__code__", None) is frame.f_code for handler in handlers)
