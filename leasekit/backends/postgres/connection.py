@@ -35,6 +35,7 @@ from typing import Concatenate, Final
 import psycopg
 from psycopg.pq import Escaping, TransactionStatus
 from psycopg.rows import TupleRow
+from psycopg.sql import Identifier
 
 from leasekit.backends.postgres.driver import (
     Connection,
@@ -169,8 +170,7 @@ class ConnectionManager:
     def select_schema(self, schema: str) -> None:
         """Use another schema in the following transactions."""
         self.schema = schema
-        # Before psycopg 3.2, `sql.Identifier` cannot quote a name without a connection.
-        self.quoted_schema = '"' + schema.replace('"', '""') + '"'
+        self.quoted_schema = Identifier(schema).as_string()
 
     def available(self) -> ConnectionManager:
         """Return this manager or, if it is busy, a spare one that has the same users."""
@@ -435,7 +435,7 @@ class ConnectionManager:
             return "NULL" if value is None else f" {value:d}"  # "--" would begin a comment
         if "\0" in value:  # at which libpq would silently stop
             raise psycopg.DataError("PostgreSQL text cannot contain NUL")
-        return str(self._escaping.escape_literal(value.encode()), "utf-8")  # can be a memoryview
+        return self._escaping.escape_literal(value.encode()).decode()
 
     def execute(self, statement: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Run a statement, waiting for locks for what remains of the transaction's timeout."""
@@ -547,9 +547,7 @@ class ConnectionManager:
         try:
             yield
         except psycopg.errors.IdleInTransactionSessionTimeout:
-            # The server rolled back before it received the COMMIT. Old psycopg versions discard
-            # this error's SQLSTATE, so with them the outcome counts as unknown.
-            raise
+            raise  # the server rolled back before it received the COMMIT
         except psycopg.Error as error:
             if self.is_connected():
                 raise

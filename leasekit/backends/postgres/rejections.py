@@ -66,12 +66,9 @@ POLLED_EVENTS: Final[dict[int, int]] = {
 
 def is_permanent(error: psycopg.Error, conninfo: str) -> bool:
     """Return whether connecting to `conninfo` failed for a reason that waiting will not fix."""
-    message = str(error)
-    if error.pgconn:
-        if error.pgconn.needs_password:
-            return True
-        message += f" {error.pgconn.error_message.decode(errors='replace')}"  # psycopg 3.1 cuts it
-    message = QUOTED.sub("NAME", message)  # a host or a database can have any name
+    if error.pgconn and error.pgconn.needs_password:
+        return True
+    message = QUOTED.sub("NAME", str(error))  # a host or a database can have any name
     if FROM_SERVER not in message:
         return bool(LIBPQ_MISCONFIGURATION.search(message))
     if POOLER_MISCONFIGURATION.search(message):  # a wrong password must not be sent again

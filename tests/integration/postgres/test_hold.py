@@ -11,7 +11,6 @@ import sys
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
 from threading import Event, current_thread, main_thread
-from typing import Any
 from unittest import mock
 from urllib.parse import quote
 
@@ -311,16 +310,6 @@ class PostgresHoldTest(PostgresMixin, HoldTestCase):
                 options = session.leases._manager.connection.info.options  # type: ignore[attr-defined]
                 self.assertEqual(options, expected)
         self.assertEqual(self.query("SELECT * FROM lease"), [])
-
-    def test_identifiers_are_quoted_compatibly_with_psycopg_3_1(self) -> None:
-        as_bytes = psycopg.sql.Identifier.as_bytes
-
-        def as_bytes_3_1(name: psycopg.sql.Identifier, context: Any = None) -> bytes:
-            """Require a connection, as psycopg 3.1 does."""
-            return as_bytes(name, context or self.fail("a connection is necessary"))
-
-        with mock.patch.object(psycopg.sql.Identifier, "as_bytes", as_bytes_3_1):
-            run_empty_block(hold("job"))
 
     def test_permission_errors_suggest_the_missing_grant(self) -> None:
         role = f"{self.schema}_app"
