@@ -148,7 +148,8 @@ __all__ = [
     "work",
 ]
 
-# These are imported on first use, so that each `leases` command loads only what it needs.
+# These are imported on first use, so that each `leases` command loads only what it needs. With
+# `lazy from`, an older Python would report a SyntaxError before `leases` could name the version.
 _LAZY_EXPORTS: Final = {
     "connect": "backends.pool",
     **dict.fromkeys(("Held", "current"), "holds.held"),

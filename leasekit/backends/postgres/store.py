@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final
+from typing import Final, Self
 
 import psycopg
 from psycopg import sql
@@ -52,7 +52,7 @@ class _StandaloneTable[Row: (LeaseRow, SinkRow)](PostgresTable[Row]):
         parse(conninfo)  # raises ValueError without quoting a password
         super().__init__(ConnectionManager(conninfo, database), timeout_seconds)
 
-    def __enter__[Self: "_StandaloneTable[Any]"](self: Self) -> Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
