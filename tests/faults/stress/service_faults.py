@@ -47,17 +47,11 @@ GRACE_BY_ENDING = {
 }
 TAKEOVER = "takeover during SIGSTOP"
 CONSUMER_FAULTS = (*GRACE_BY_ENDING, TAKEOVER, "interrupted attempt")
+KILLED_ADD = "killed add (shop)"
 ALWAYS_REQUIRED = {
     *(f"all slots in use ({role})" for role in CONSUMER_ROLES),
     *("add (producer)", "result (reader)", "repeated result (reader)"),
-}
-KILLED_ADD = "killed add (shop)"
-REQUIRED_WITH_HANDLE = {
-    "add (web)",
-    "result (web)",
-    "add (shop)",
-    "rolled-back add (shop)",
-    KILLED_ADD,
+    *("add (web)", "result (web)", "add (shop)", "rolled-back add (shop)", KILLED_ADD),
 }
 
 LIST_CLAIMS = """
