@@ -1,13 +1,13 @@
 # /// script
 # requires-python = ">=3.15"
 # dependencies = [
-#     "dbos>=3.9", "filelock>=3.29", "httpx", "huey", "litequeue>=0.14",
+#     "dbos>=3.9", "filelock>=3.29", "huey", "litequeue>=0.14",
 #     "pgqueuer[asyncpg]>=2.5", "procrastinate>=3.10", "psycopg[binary]>=3.3.6",
 # ]
 # ///
 """Measure the job queue, and compare it with other queues.
 
-    python3 benchmarks/bench_queue.py [PART ...] [--quick] [--baseline FOLDER]
+    python3 benchmarks/bench_queue.py [PART ...] [--quick]
 
 parts (default: all):
   service        `add`, `work` and `result` for each job, relative to huey and procrastinate
@@ -21,12 +21,11 @@ parts (default: all):
   steps          an effect relative to a step of DBOS, and a fenced transaction to an unfenced one
   idle           the load that idle workers put on PostgreSQL, beside that of pgqueuer
   latency        time from `add` to the handler, beside huey, and CPU usage of an idle worker
-  calls          `hold` and `add` relative to filelock and huey, and an effect too with --baseline
+  calls          `hold` and `add` relative to filelock and huey
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
   effects        time for a job with many effects, relative to one with a tenth as many
   replay         a retry with many acts, relative to a tenth as many
-  replies        recording a model's reply relative to a plain effect
   history        throughput with history relative to throughput without it
   log            time to look up one name, in a large history relative to a small one
 
@@ -54,7 +53,6 @@ from benchmarks.queue_concurrent import compare_concurrent_callers
 from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
 from benchmarks.queue_pgqueuer import compare_idle_load, compare_pgqueuer
-from benchmarks.queue_replies import measure_replies
 from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
 from benchmarks.queue_runs import cached_bytecode
 from benchmarks.queue_scaling import (
@@ -85,7 +83,6 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "backlog": measure_backlog,
     "effects": measure_effects,
     "replay": measure_replay,
-    "replies": measure_replies,
     "history": measure_history,
     "log": measure_log,
 }
@@ -131,7 +128,6 @@ def main() -> None:
     """Run the selected parts, and print the results."""
     options = parse_arguments()
     settings = QUICK if options.quick else FULL
-    settings = settings._replace(baseline=options.baseline)
     if options.quick:
         print("quick run: the sizes are too small for meaningful results")
     with cached_bytecode():
@@ -149,16 +145,7 @@ def parse_arguments() -> argparse.Namespace:
         "parts", nargs="*", choices=PARTS, metavar="PART", help="parts to run (default: all)"
     )
     parser.add_argument("--quick", action="store_true", help="use small sizes, to test the script")
-    parser.add_argument(
-        "--baseline",
-        type=lambda folder: Path(folder).resolve(),
-        metavar="FOLDER",
-        help="another checkout of this project, with which the part calls is compared",
-    )
-    options = parser.parse_intermixed_args()
-    if options.baseline and not (options.baseline / "leasekit" / "__init__.py").is_file():
-        parser.error(f"--baseline is not a checkout of this project: {str(options.baseline)!r}")
-    return options
+    return parser.parse_intermixed_args()
 
 
 if __name__ == "__main__":

@@ -1,8 +1,5 @@
 """The child process that repeats one call at a time for `queue_calls`.
 
-It runs with any checkout on its PYTHONPATH, so it imports only the public API of leasekit, and no
-other module of the benchmarks.
-
 A round begins with a line of JSON: a case, a database and the seconds. The process prepares the
 calls, times them and verifies them, and then answers with the calls per second.
 """
@@ -87,16 +84,6 @@ def _enqueue(path: str) -> Iterator[Call]:
         raise SystemExit("huey did not store every job")
 
 
-@contextmanager
-def _effect(db: leasekit.Database) -> Iterator[Call]:
-    def call() -> bool:
-        step = next(_names)
-        return bool(held.effect(step, lambda key: step) == step)
-
-    with leasekit.hold(next(_names), once=True, db=db) as held:
-        yield call
-
-
 def _with_handle(case: Callable[[leasekit.Database], AbstractContextManager[Call]]) -> Case:
     return lambda address: case(_handle(address))
 
@@ -108,7 +95,6 @@ CASES: Final[dict[str, Case]] = {
     "add": _add,
     "add, handle": _with_handle(_add),
     "huey": _enqueue,
-    "effect": _with_handle(_effect),
 }
 
 

@@ -4,7 +4,6 @@ import importlib.util
 import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from pathlib import Path
 from typing import NamedTuple
 
 
@@ -27,7 +26,6 @@ class QueueSettings(NamedTuple):
     idle_load_seconds: float
     call_rounds: int
     call_round_seconds: float
-    baseline: Path | None = None  # another checkout of this project
 
 
 class MissingRequirement(Exception):

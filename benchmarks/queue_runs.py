@@ -121,12 +121,12 @@ def cached_bytecode() -> Iterator[None]:
 
 
 @contextmanager
-def python_process(*arguments: str, project: Path = PROJECT) -> Iterator[subprocess.Popen[str]]:
+def python_process(*arguments: str) -> Iterator[subprocess.Popen[str]]:
     """Run Python with pipes for standard input and output. Kill it if it outlives the block."""
     with subprocess.Popen(
         [sys.executable, *arguments],
-        cwd=project,
-        env={**os.environ, "PYTHONPATH": str(project)},
+        cwd=PROJECT,
+        env={**os.environ, "PYTHONPATH": str(PROJECT)},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

@@ -123,7 +123,13 @@ def _plain_effect(held: Held, number: int) -> object:
 
 
 def _time_effects(new_database: DatabaseFactory, count: int) -> float:
-    return time_steps(new_database, _plain_effect, count)
+    def handler(held: Held) -> None:
+        for number in range(count):
+            _plain_effect(held, number)
+
+    database = new_database()
+    add("job", db=database.address)
+    return _time_job(database, handler, count)
 
 
 def _time_retry(new_database: DatabaseFactory, count: int) -> float:
@@ -136,20 +142,6 @@ def _time_retry(new_database: DatabaseFactory, count: int) -> float:
     database = new_database()
     with suppress(Retry):
         run_job(handler, db=database.address)
-    return _time_job(database, handler, count)
-
-
-def time_steps(
-    new_database: DatabaseFactory, step: Callable[[Held, int], object], count: int
-) -> float:
-    """Return the seconds that a worker takes for one job that records that many steps."""
-
-    def handler(held: Held) -> None:
-        for number in range(count):
-            step(held, number)
-
-    database = new_database()
-    add("job", db=database.address)
     return _time_job(database, handler, count)
 
 
