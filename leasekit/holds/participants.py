@@ -10,8 +10,9 @@ Whatever can find such a mistake is a `Participant` of the work. It joins `Write
 when the work first uses its feature. `check_end` asks each participant, in the order of `Role`.
 
 To add a check, give it a place in `Role`, subclass `Participant`, and pass an instance to
-`Participants.add`. A check that every job needs joins in the constructor of `Attempt`, and one that
-holds need too in that of `WriteGate`.
+`Participants.add`. A check that every job needs joins just before the handler is called, in both
+forms of `call_handler` in `leasekit.queue.worker.dispatch`. Like `check_end`, that is inside the
+worker's `around` hook. Remember that other jobs can be running in the same process.
 """
 
 from collections.abc import Callable, Iterator
@@ -61,17 +62,25 @@ class Role(IntEnum):
 def check_end(calls: Calls, participants: Participants, stop: StopRecord) -> None:
     """Run each check on work whose code has ended, and keep the first error in `stop`.
 
-    A success must pass these checks, in this order:
+    A job's success passes all these checks, in this order. This function runs the first two.
 
     1. No effect or tool is still running, or was never awaited.
     2. No participant has an error. `Role` lists them.
 
-    This function runs only those two. The job's `Attempt`, or the hold, then continues:
+    `queue.worker.dispatch` then continues, so that the `around` hook sees any failure:
 
-    3. No call has decided the work (`StopRecord.replacement`), and nothing has stopped it, such as
-       `limit` or a lost lease (`StopRecord.classify`).
-    4. The lease is still the latest, and no effect has an open intent. The transaction that records
-       the success checks both: `decide` for a job, and `complete_hold` for a hold.
+    3. No call has decided the work: `StopRecord.raise_decision`.
+    4. The handler has not returned a coroutine or a lazy iterator: `check_has_run`.
+    5. Before a hook can commit, 7 is checked in advance if it is in doubt: `_exit_arguments`.
+
+    `queue.worker.attempt` ends the attempt:
+
+    6. Nothing has stopped the work, such as `limit`, a shutdown or an outage: `Attempt.end`.
+    7. The lease is still the latest, and no effect has an open intent. `Attempt._check_may_publish`
+       checks that before an output is published, and `decide` in `records.jobs.endings` in the
+       transaction that records the success.
+
+    A hold has 1, 2, 3, 6 and 7, which `HoldContextManager._end_block` runs.
     """
     calls.advance(Phase.ENDED)
     calls.note_unfinished_calls()
@@ -119,7 +128,8 @@ class Participant:
 
         This is called after a failure too, which `WriteGate.has_raised` and
         `WriteGate.find_failure` show. A job is retried unless the exception is `GiveUp`, or has
-        gone through `mark_final`.
+        gone through `mark_final`. The error counts only if the user's code has returned. To replace
+        an exception of that code too, pass the error to `Calls.decide` instead.
         """
         return None
 

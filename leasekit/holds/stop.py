@@ -59,7 +59,7 @@ class StopRecord:
         decision: The exception with which a call has decided the work, even if it is caught.
         failure: That decision or, if it came first, the error with which the user's code ended
             while calls were still running.
-        unfinished: The first error of `check_end`, which fails work whose code has returned.
+        unfinished: The error that fails work whose code has returned, usually from `check_end`.
         requested_verdict: A handler's `GiveUp` or `Retry`, unless it had been told to stop.
         is_database_unavailable: Whether the latest try to finish the work, or to recover an expired
             lease, met a transient error. The leases are then left to expire, because releasing

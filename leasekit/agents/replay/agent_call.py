@@ -150,7 +150,7 @@ def enter_turn(active: StepCall, function: object) -> str:
     if (turn := turns.get(task.thread) or next(running, None)) is None:
         return ""
     mark = turn.mark(task)
-    is_needed = active.list_ancestors() or (active.site and active.site.is_recorded())
+    is_needed = active.list_ancestors() or (active.site and active.site.is_skipped_by_retry())
     if turn.has_ended and turn.is_in_last_superstep(mark) and not is_needed:
         raise asyncio.CancelledError(
             "its turn has ended, so the job that resumes it makes this call"

@@ -65,7 +65,7 @@ class InvalidCall:
     """An invalid call in a LangGraph task or in another call. Create it where it is made.
 
     Args:
-        gate: The holder.
+        gate: That of the hold or the attempt.
         tool: The name of the tool.
         supplied: The result of `encode_supplied`.
         error: What the call raises.
@@ -113,7 +113,7 @@ class InvalidCall:
         is_too_late = (
             self._call.parent not in (None, *self._call.list_ancestors())
             or self._task.has_ended()
-            or self._site.is_recorded()
+            or self._site.is_skipped_by_retry()
             or self._gate.calls.phase is Phase.ENDED
         )
         return self._fail() if is_too_late else None

@@ -167,7 +167,7 @@ class ToolCall(AgentCall):
             raise
         finally:
             self._harmless = self._owner = None
-        if self._is_awaited and self.site.is_recorded():
+        if self._is_awaited and self.site.is_skipped_by_retry():
             warn_once(BACKGROUND_WARNING, self.source)
         outer = (each for each in self.list_ancestors() if isinstance(each, ToolCall))
         agent = next((each for each in outer if each.may_repeat and not each._is_awaited), None)

@@ -226,7 +226,7 @@ class _Tool:
         call.decide(error)
         site = new_call_site(self._gate)
         site.has_decided = True  # so that no enclosing call stands for it
-        if site.is_recorded():
+        if site.is_skipped_by_retry():
             site.require_decider(self._invalid_step)
         internals.discard_result(self._gate, None, error)
 

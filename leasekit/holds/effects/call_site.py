@@ -19,6 +19,7 @@ intent until some attempt makes the call. Such a call is owed if it:
 - Has failed the attempt, or could not start, on a thread without the context, and any call that
   can enclose it is recorded.
 - Is a tool with `key` and `repeat`, and has failed without a refusal.
+- Is an act without a result, and its caller gets one from `check` or from an operator.
 
 An attempt that crashes stores nothing more. A running call is therefore stored as owed in advance,
 or *provisionally*, before its caller is recorded. If the work then turns out not to need the call,
@@ -51,7 +52,7 @@ class CallSite:
     task. It is None unless there is such a task, and that has a saver.
 
     The call *requires* its step while the work needs it, and *releases* the step afterwards. A step
-    that is required when the work ends is stored as owed, if `is_recorded` is true then.
+    that is required when the work ends is stored as owed, if a retry would skip the call.
 
     Attributes:
         has_decided: Whether the call has decided the work.
@@ -67,16 +68,14 @@ class CallSite:
         self._find_step: FindStep | None = None
         self._is_provisional = False
 
-    def is_recorded(self) -> bool:
-        """Return whether a retry can skip the call, so that its own step must be owed.
+    def is_skipped_by_retry(self) -> bool:
+        """Return whether a retry would skip this call, and no other owed step would lead to it.
 
-            async def outer(key):  # returns at once, and is recorded
-                create_task(held.effect("middle", middle))  # which calls the effect "inner"
-
-        A retry skips both "middle" and "inner". While "middle" has no result, the answer for
-        "inner" is still False. Either "middle" is owed, and its next call reaches "inner" again, or
-        the work has cancelled "middle", and needs neither. Only a call that has decided the work is
-        owed in any case.
+        Suppose that the function of "outer" starts "middle" as a task and returns, and that
+        "middle" calls "inner". A retry replays "outer", and skips both other steps. This is true
+        for "middle". It is false for "inner" until "middle" has a result, because "middle" is then
+        owed, and calling it again reaches "inner". If the work cancels "middle" instead, it needs
+        neither step.
         """
         if not self._can_be_skipped():
             return False
@@ -93,7 +92,7 @@ class CallSite:
         return self._was_recorded
 
     def require(self, find_step: FindStep) -> None:
-        """Have the step owed if the work ends before `release`, and `is_recorded` is true then.
+        """Have the step owed if the work ends before `release`, and a retry would skip the call.
 
         This uses the backlog, which is stored before any ending, even that of a handler which is
         stuck.
@@ -170,7 +169,7 @@ class CallSite:
 
     def _is_owed_after_crash(self) -> bool:
         """Return whether the work needs the call's intent, but a retry can skip the call."""
-        return self._call is not None and self.is_recorded() and self._find_step is not None
+        return self._call is not None and self.is_skipped_by_retry() and self._find_step is not None
 
     def update_provisional_step(self, session: Session) -> None:
         """Store the step as provisionally owed, or waive that, so that a crash leaves it right."""
@@ -226,7 +225,7 @@ class CallSite:
         return stop
 
     def _store_owed_step(self, session: Session) -> None:
-        if (find_step := self._find_step) and self.is_recorded() and (step := find_step()):
+        if (find_step := self._find_step) and self.is_skipped_by_retry() and (step := find_step()):
             store.owe(session, self._call or self._new_call(session, step))
         self.release()
 
@@ -245,7 +244,7 @@ class _EndedSite(CallSite):
 
     def lacks_provisional_step(self) -> bool:
         """Return whether a retry can skip the call, but its step is not yet owed."""
-        return self._find_step is not None and self.is_recorded()
+        return self._find_step is not None and self.is_skipped_by_retry()
 
     def update_provisional_step(self, session: Session) -> None:
         """Owe the step for good, because the call has ended and so cannot be waived."""

@@ -52,9 +52,12 @@ class NestedCall(FunctionCall):
     def _require_if_hidden(self) -> None:
         """Owe the step if any call that can have started this thread records a result.
 
-        That call may be only parallel, so it must keep its result. A retry then shows whether the
-        work reaches this step again. The calls in the same thread pool count only if the function
-        has started. Otherwise, stopping the work would owe every call in that pool's queue.
+        Such a call may have nothing to do with this one, so its result is not discarded. If it is
+        the caller, a retry skips this step, which stays owed. If not, the retry calls the step
+        again.
+
+        Until the function has started, the calls in the same thread pool do not count. Otherwise,
+        stopping the work would owe every call that is waiting in that pool's queue.
         """
         find = self.list_possible_callers if self._has_started else self.list_hidden_ancestors
         if callers := find():
@@ -88,7 +91,9 @@ class NestedCall(FunctionCall):
     def _note_exception(self, error: Exception) -> None:
         """Stop owing the step if the caller can handle the exception, and the work goes on."""
         self.site.require_if_work_fails_with(error, self.step)
-        if not self.site.is_recorded():  # so the caller is still there, and gets the exception
+        if (
+            not self.site.is_skipped_by_retry()
+        ):  # so the caller is still there, and gets the exception
             self.site.release()
         try:
             self.gate.check_may_call(self)
@@ -115,7 +120,7 @@ class NestedCall(FunctionCall):
 
     def _note_cancellation(self) -> None:
         """Stop owing the step if the user's code has cancelled the call, and so does without it."""
-        if not (self.site.has_decided or (self._is_cut_off() and self.site.is_recorded())):
+        if not (self.site.has_decided or (self._is_cut_off() and self.site.is_skipped_by_retry())):
             self.site.release_cancelled_call()
 
     def _is_cut_off(self) -> bool:

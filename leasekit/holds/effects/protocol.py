@@ -29,7 +29,7 @@ from leasekit.records.steps.stored_format import Act, Refusal
 from leases import LeaseLost, suppress_errors
 
 Function = Callable[[str], Awaitable[JobResult]]  # takes the key
-Check = Callable[[Effect], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
+LookUp = Callable[[Effect], Awaitable[JobResult | None]]  # `check`; None means "not found"
 
 
 class Withdrawn(Exception):
@@ -89,7 +89,7 @@ async def perform(
     driver: Driver,
     call: Call,
     function: Function,
-    check: Check | None,
+    check: LookUp | None,
     *,
     can_call: bool = True,
     commit: Callable[[Call], Awaitable[Effect]] | None = None,

@@ -63,8 +63,8 @@ class RequiredActs:
             self._inside[outer].append(step)
         if act.departure_epoch:
             self._with_departure.add(step)
-        # After a departure, the act is required at once: the saver can have recorded the very run
-        # of the task that has skipped it.
+        # The act of a LangGraph task is required only if that task runs again. Once an attempt has
+        # skipped the act, however, the saver may have saved the task without it, so require it now.
         if act.task and not act.departure_epoch:
             task = SavedTask(*act.task)
             self._saved[task.thread].setdefault(task, []).append(step)
@@ -127,10 +127,11 @@ class RequiredActs:
         return self.reach(inside)
 
     def reach_hidden(self, outer: str) -> None:
-        """Stop requiring the acts that have ANY_STEP or ANY_SAVER, as `outer` says, around them.
+        """Stop requiring the hidden acts, because the holder can have skipped them rightly.
 
-        Nothing shows what encloses such an act. Call this once the holder has replayed a step that
-        can enclose it, or uses a fenced saver.
+        The row of a hidden act has a placeholder where its enclosing step or task should be. Pass
+        ANY_STEP as `outer` when a step that can enclose such acts is replayed. Pass ANY_SAVER when
+        the holder uses a fenced saver, which can skip the tasks that have made them.
         """
         with self._lock:
             self._replayed.add(outer)

@@ -30,7 +30,7 @@ class StepCall(ActiveCall):
     """An active call that is also a `protocol.Driver`.
 
     Attributes:
-        gate: The holder.
+        gate: That of the hold or the attempt that makes the call.
         step: The name of its step, or the empty string if it serves only as a driver.
         has_refused: Whether its function has raised an exception that means that it did nothing.
         has_hidden_acts: Whether `note_hidden_act` has named it. Its outcome stores that.

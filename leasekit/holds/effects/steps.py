@@ -25,9 +25,9 @@ class Steps:
         scope: Gives each step its key. None until the first one needs it.
         used: The call that is using each step, or None if `Held.effect` has used the step up.
         act_ticks: When the work has reached each act, except those that were refused.
-        stored: All steps, as they were last read. Call `load` first, as for the next two.
-        earlier: Those of the earlier attempts, as they were first read.
-        acts: What the replay rule requires of the holder.
+        stored: All the name's steps, as they were last read. Empty until `load`.
+        earlier: The steps of the earlier attempts, as they were first read. Empty until `load`.
+        acts: Those of them that the replay rule requires of the holder.
         max_wait_seconds: Lets a test shorten the `wait` of that rule.
         before_new_act: Lets a test end the attempt before a call that the rule has admitted.
         is_loaded: Whether the earlier attempts' steps are known.

@@ -46,7 +46,7 @@ class Call(NamedTuple):
     may_repeat: bool
     tick: int = 0  # orders the intents of one epoch
     act: Act | None = None  # the mark of the replay rule, if later attempts must reach the step
-    has_hidden_acts: bool = False  # see `Binding.has_unplaced_acts`; known once the call has ended
+    has_hidden_acts: bool = False  # known after the call; stored as `Binding.has_unplaced_acts`
     is_owed: bool = False  # whether the intent is provisionally owed from the start
 
 
@@ -64,14 +64,14 @@ class Effect(NamedTuple):
 
         open        An intent is committed, and has no result. Its call may have taken effect. An
                     owed step is open too, even if it was never called.
-        cleared     The call is known to have done nothing, so the step can be called again.
+        cleared     The step can be called again, usually because its call did nothing.
         done        The call has taken effect, and every later call replays its result.
         forgotten   The job was forgotten. The row only keeps the step's attempt number.
     """
 
     key: str
     state: Literal["open", "cleared", "done", "forgotten"]
-    attempt: int  # the number of intents so far
+    attempt: int  # the number of this step's intents so far, and not of the job's attempts
     # The number of the oldest intent whose call may have taken effect. It is below `attempt` after
     # a repeated call, and above `attempt` if the step is owed but has no such call.
     first_open_attempt: int

@@ -1,12 +1,13 @@
 """The state transitions of one step, as pure functions. `Effect` describes the states.
 
     begin                              new, cleared or forgotten -> open
+    begin, with `repeat`               open -> open
     record, or resolve with a result   open or cleared -> done
     withdraw, or resolve without one   open -> cleared
     owe                                new, cleared or forgotten -> open
     accept, or waive                   open without a call -> cleared
 
-The first three rows make an effect happen at most once. `begin` is fenced, so a stale worker cannot
+The first four rows make an effect happen at most once. `begin` is fenced, so a stale worker cannot
 start a call. `record` and `withdraw` state facts about a call that was made, so any worker can
 apply them. `resolve` and `accept` are an operator's; see `resolutions`.
 
