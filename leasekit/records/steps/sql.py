@@ -52,6 +52,9 @@ SET_CALL_ERROR: Final = """
 UPDATE leases_effect SET result_error = {error}
 WHERE name = {name} AND step = {step} AND state = 'open' AND call_id = {call_id}
 """
+LIST_UNDONE_STEPS: Final = """
+SELECT step FROM leases_effect WHERE name = {name} AND state <> 'done' AND binding LIKE {pattern}
+"""
 LACKS_RESULT: Final = "effect.state = 'done' AND effect.result_error IS NOT NULL"
 GET_MISSING_RESULT: Final = f"""
 SELECT name, step, attempt, result_error FROM leases_effect AS effect

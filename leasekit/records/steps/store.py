@@ -102,6 +102,18 @@ def owe(session: Session, call: Call) -> None:
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
+def owe_inner_steps(session: Session, name: str, step: str) -> None:
+    """Owe the unfinished acts inside a step, before `check` or an operator gives it a result.
+
+    The step's function has not returned, so it has not chosen to do without them.
+    """
+    outer = digest(step)
+    query = step_sql.LIST_UNDONE_STEPS, {"name": name, "pattern": f"%{outer}%"}
+    transition = partial(transitions.owe_inner, outer=outer)
+    for (inner,) in session.read(query).results[0]:
+        update_step(session, name, inner, transition, None, has_event=False)
+
+
 def owe_provisionally(session: Session, call: Call) -> bool:
     """Try to store a running call as owed. Return whether the open intent is that of the call."""
     transition = partial(transitions.owe_provisionally, call=call)
@@ -151,7 +163,10 @@ def resolve_step(
     transition = partial(resolutions.resolve, attempt=attempt, result=result)
     # Read the lease before the steps. If an attempt starts in between, `discard_reply` notices.
     stored = read_step(session, name, step)
-    if result is None and stored.effect and stored.effect.binding:
+    effect = stored.effect
+    if result and effect and effect.binding and (effect.state, effect.attempt) == ("open", attempt):
+        owe_inner_steps(session, name, step)
+    if result is None and effect and effect.binding:
         steps = read_bound_steps(session, name)
         if step in steps and steps[step].has_reply():
             later_step = StepOrder(steps).find_later(steps[step])

@@ -172,6 +172,18 @@ def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     return stored._replace(effect=effect.as_owed(is_provisional=False))
 
 
+def owe_inner(stored: StepRecord, now: int, *, outer: str) -> StepRecord:
+    """Owe an act that is unknown or may be called again, if the digest `outer` encloses it."""
+    effect = stored.effect
+    if not (effect and effect.act and outer in effect.act.enclosing) or effect.may_repeat:
+        return stored
+    if effect.state == "cleared" and effect.was_resolved and not binding_of(effect).is_owed:
+        effect = effect._replace(state="open").without_call()
+    if effect.state != "open" or has_completed(stored):
+        return stored
+    return stored._replace(effect=effect.as_owed(is_provisional=False))
+
+
 def owe_provisionally(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     """Store a running call's step as owed, in case its attempt crashes. `waive` undoes that."""
     effect = stored.effect

@@ -75,6 +75,26 @@ class OwedStepTest(EffectTestCase):
             self.assert_owed(step, name=name)
         self.assertEqual([each.event for each in history("job")].count("effect_started"), 1)
 
+    def test_result_from_check_or_an_operator_leaves_an_inner_step_owed(self):
+        def handler(held):
+            def order(key):
+                held.effect("mail", self.send_and_time_out)
+
+            held.effect("order", order, check=str if held.name == "check" else None)
+
+        done, again = {"step": "order", "done": True}, {"step": "mail", "again": True}
+        for name, decisions in ("job", [done, again]), ("swap", [again, done]), ("check", [again]):
+            with self.subTest(name):
+                add(name)
+                self.work(handler)
+                for decision in decisions:
+                    resolve(name, attempt=1, **decision)
+                self.work(handler)
+                self.assert_owed("mail", name=name)
+                resolve(name, "mail", attempt=1, accept=True)
+                self.work(handler)
+                self.assertEqual(self.job(name).state, "done")
+
     def test_next_run_of_a_hold_does_not_complete(self):
         with self.assertRaises(SystemExit), self.hold("hold") as held:
             self.forget_to_await(held, 1)
