@@ -17,6 +17,7 @@ from leasekit import (
     add,
     cancel,
     forget,
+    history,
     hold,
     resolve,
     result,
@@ -51,6 +52,24 @@ class TurnTest(TurnTestCase):
     def test_thread_that_is_named_after_a_finished_job_has_further_turns(self):
         self.run_turn("a", thread_id="a")
         self.assertEqual(self.run_turn("b", thread_id="a"), ["a", "re: a", "b", "re: b"])
+
+    def test_failed_tool_is_owed_before_the_turn_saves_its_node(self):
+        @tool(once_per=[], key="key", repeat=True)
+        def refund(key):
+            raise TimeoutError
+
+        def apologize(state):
+            with suppress(TimeoutError):
+                refund()
+
+        def look(state):
+            events.extend(each.event for each in history("a"))
+
+        events = []
+        self.builder = in_sequence(apologize, look)
+        with self.assertRaisesRegex(RuntimeError, "may have taken effect"):
+            self.run_turn("a", durability="sync")
+        self.assertIn("effect_unknown", events)
 
     def test_turn_keeps_the_thread_while_its_job_is_open_or_unknown(self):
         @tool(once_per=[])
