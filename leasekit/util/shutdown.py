@@ -8,8 +8,7 @@ of the job. `is_shutdown` tells them apart by the frames of the traceback.
 """
 
 import signal
-from traceback import walk_tb
-from types import FrameType
+from types import FrameType, TracebackType
 
 from leases import is_signal_handler
 
@@ -30,12 +29,17 @@ def is_shutdown(error: BaseException | None) -> bool:
         if type(error).__name__ == "GreenletExit":  # how gevent kills a worker
             return True
         if not isinstance(error, (Exception, LimitExceeded)):
-            frames = (frame for frame, _ in walk_tb(error.__traceback__))
             members = getattr(error, "exceptions", ())  # of a BaseExceptionGroup
-            if any(map(_handles_signal, frames)) or any(map(is_shutdown, members)):
+            if _has_signal_handler(error.__traceback__) or any(map(is_shutdown, members)):
                 return True
         error = error.__context__
     return False
+
+
+def _has_signal_handler(entry: TracebackType | None) -> bool:
+    while entry and not _handles_signal(entry.tb_frame):  # `traceback` imports slowly
+        entry = entry.tb_next
+    return entry is not None
 
 
 def _handles_signal(frame: FrameType) -> bool:

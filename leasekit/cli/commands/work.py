@@ -33,6 +33,7 @@ lazy from leasekit.cli.task_import import import_tasks
 # A job would import these lazily, by when a deploy can have deleted them.
 JOB_MODULES: Final = (
     "leasekit.cli.process.command_rule",
+    "leasekit.cli.process.command_watch",
     "leasekit.holds.files.publish",
     "leasekit.holds.files.swap",
 )

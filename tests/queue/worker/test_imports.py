@@ -1,7 +1,9 @@
 """Correct jobs survive a module that is half imported, and a deploy that deletes their release."""
 
+import os
 import shutil
 import sys
+import unittest
 from types import ModuleType
 from unittest import mock
 
@@ -85,6 +87,33 @@ tasks.work()
         program = """
 with leasekit.hold("job", once=True):
     deploy()
+"""
+        self.assertEqual(self.run_release(program), (0, "", ""))
+
+    def test_failing_hold_keeps_its_exception(self):
+        program = """
+with contextlib.suppress(KeyError), leasekit.hold("job"):
+    deploy()
+    raise KeyError
+"""
+        self.assertEqual(self.run_release(program), (0, "", ""))
+
+    def test_first_effect_of_a_hold_loads_what_a_nested_one_needs(self):
+        program = """
+with leasekit.hold("job", once=True) as held:
+    held.effect("outer", lambda key: deploy() or held.effect("inner", str))
+"""
+        self.assertEqual(self.run_release(program), (0, "", ""))
+
+    @unittest.skipUnless(os.name == "posix", "work requires a POSIX system")
+    def test_first_command_of_a_worker_needs_no_import(self):
+        program = """
+from leasekit.__main__ import main
+from leasekit.queue.worker.loop import Worker
+run = Worker.run
+Worker.run = lambda *arguments: deploy() or run(*arguments)
+leasekit.add("first")
+sys.exit(main(["work", "-q", "true"]))
 """
         self.assertEqual(self.run_release(program), (0, "", ""))
 
