@@ -159,6 +159,14 @@ class ConflictTest(ToolTestCase):
         self.assert_conflict(check=lambda key: "found")
         self.assertEqual(len(self.calls), 1)
 
+    def test_refused_arguments_cannot_take_over_the_open_intent_of_others(self):
+        with self.failing_hold() as held:
+            refuse = self.mailer(held, NotPerformed(), repeat=True)
+            self.assertRaises(NotPerformed, refuse, "ada", "refused")
+            self.assertRaises(OSError, self.mailer(held, OSError(), repeat=True), "ada")
+            self.assertRaises(NotPerformed, refuse, "ada", "refused")
+        self.assertEqual(self.calls, ["refused", "hello"])
+
     @slow
     def test_resolving_as_done_keeps_the_arguments_and_again_frees_them(self):
         self.time_out()

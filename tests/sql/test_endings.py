@@ -100,6 +100,16 @@ class SQLiteTest(EndingTestCase):
         self.work(lambda held: held.effect("store", lambda key: store(held), repeat=True))
         self.assertEqual((self.jobs("state, attempts"), self.items()), ([("done", 2)], ["step"]))
 
+    def test_loss_inside_a_failed_effect_is_reported_with_that_failure(self):
+        def store(key):
+            begin_step(self.app, held)
+            self.app.end("close")
+            raise KeyError
+
+        with self.assertRaisesRegex(RuntimeError, CLOSED) as caught, self.hold(once=True) as held:
+            held.effect("store", store, repeat=True)
+        self.assertIsInstance(caught.exception.__context__, KeyError)
+
     def test_own_exception_of_the_work_stands(self):
         with self.assertRaises(KeyError), self.hold(once=True) as held:
             begin_step(self.app, held)

@@ -13,6 +13,7 @@ from unittest import mock
 from leasekit import NotPerformed, Retry, add, cancel, coroutines, history, resolve, retry
 from leasekit.records.steps import model, store, transitions
 from leasekit.records.steps.compare_and_swap import expect_step
+from leasekit.records.steps.stored_format import Act
 from tests.holds.effects.support import EffectTestCase
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -318,6 +319,14 @@ class TransitionTest(unittest.TestCase):
         stale = self.running._replace(sink=self.running.sink._replace(fence=2))
         self.assert_unchanged(transitions.owe, stale, self.other_call)
         self.assertFalse(transitions.owe(stale, 0, call=self.call).effect.may_repeat)
+
+    def test_settled_caller_owes_no_step_that_is_repeatable_refused_or_accepted(self):
+        repeatable = self.running.effect.with_act(Act(["outer"], None, ()))
+        refused = repeatable._replace(state="cleared", may_repeat=False)
+        accepted = refused.as_owed(is_provisional=False)._replace(was_resolved=True)
+        for effect in repeatable, refused, accepted:
+            stored = self.running._replace(effect=effect)
+            self.assertEqual(transitions.owe_inner(stored, 0, outer="outer"), stored)
 
     def test_finished_job_owes_nothing(self):
         done = self.running._replace(job=self.running.job._replace(state="done"))
