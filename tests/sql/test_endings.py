@@ -1,5 +1,6 @@
 """How a fenced transaction ends. `tests.integration.drivers` repeats the contract."""
 
+import asyncio
 import sqlite3
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -109,6 +110,18 @@ class SQLiteTest(EndingTestCase):
         with self.assertRaisesRegex(RuntimeError, CLOSED) as caught, self.hold(once=True) as held:
             held.effect("store", store, repeat=True)
         self.assertIsInstance(caught.exception.__context__, KeyError)
+
+    def test_asynchronous_tool_cannot_write_in_its_callers_transaction(self):
+        async def charge():
+            self.app.insert("receipt")
+
+        async def pay():
+            with self.app.begin():
+                self.app.call("fence", held)
+                await held.tool(once_per=[])(charge)()
+
+        with self.assertRaisesRegex(RuntimeError, "has written rows"), self.hold(once=True) as held:
+            asyncio.run(pay())
 
     def test_own_exception_of_the_work_stands(self):
         with self.assertRaises(KeyError), self.hold(once=True) as held:
