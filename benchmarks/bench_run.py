@@ -3,9 +3,7 @@
     python3 benchmarks/bench_run.py [ROUNDS]
 
 `leases run` and `leases effect` wrap a trivial command, beside `flock` and Python's startup.
-`leases status` shows 100,000 waiting jobs on a terminal, beside a program that counts as many tasks
-of huey. Each variant runs once per round. The output gives its median time and quartiles in
-milliseconds. A ratio is the median of those of the rounds, and above 1 means that ours is faster.
+Each variant runs once per round. The output gives its median time and quartiles in milliseconds.
 """
 
 import argparse
@@ -17,9 +15,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
@@ -28,30 +25,8 @@ type Variant = Callable[[int], float]  # takes the number of the round, and retu
 PROJECT: Final = Path(__file__).resolve().parent.parent
 PYTHON: Final = sys.executable, "-P"  # the working directory must not hide a checkout
 LEASES: Final = *PYTHON, "-m", "leasekit"
-JOBS: Final = 100_000
 # Cache bytecode, as an installed package would.
 ENVIRONMENT: Final = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
-STATUS: Final = "leases status"
-HUEY_COUNT: Final = "huey's count"
-
-ADD_JOBS: Final = f"""
-import sys, leasekit
-leasekit.add(*(f"job-{{number}}" for number in range({JOBS})), db=sys.argv[1])
-"""
-# huey imports these packages if they are installed, which can double its time.
-OPEN_HUEY: Final = """
-import sys
-sys.modules.update(cysqlite=None, gevent=None, redis=None)
-from huey import SqliteHuey
-huey = SqliteHuey(filename=sys.argv[1], fsync=False)
-"""
-ADD_TASKS: Final = f"""{OPEN_HUEY}
-@huey.task()
-def task(name): pass
-for number in range({JOBS}):
-    task(f"job-{{number}}")
-"""
-COUNT_TASKS: Final = f"{OPEN_HUEY}print(f'{{huey.pending_count():,}} waiting')"
 
 
 def main() -> None:
@@ -79,12 +54,6 @@ def prepare_others(directory: Path) -> dict[str, Variant]:
     variants = {"bare command": timed("true"), "Python startup": timed(*PYTHON, "-c", "pass")}
     if shutil.which("flock"):
         variants["flock"] = timed("flock", "-n", f"{directory}/lock", "true")
-    if find_spec("huey"):
-        tasks = f"{directory}/huey.db"
-        subprocess.run((*PYTHON, "-c", ADD_TASKS, tasks), check=True, env=ENVIRONMENT)
-        variants[HUEY_COUNT] = partial(time_count, (*PYTHON, "-c", COUNT_TASKS, tasks), ENVIRONMENT)
-    else:
-        print(f"skipping {HUEY_COUNT}, which requires: pip install huey")
     return variants
 
 
@@ -92,8 +61,6 @@ def prepare_others(directory: Path) -> dict[str, Variant]:
 def prepare_ours(directory: Path) -> Iterator[dict[str, Variant]]:
     """Yield the variants of the `leases` command."""
     env = {**ENVIRONMENT, "PYTHONPATH": str(PROJECT), "LEASES_DB": f"{directory}/runs.db"}
-    jobs = f"{directory}/jobs.db"
-    subprocess.run((*PYTHON, "-c", ADD_JOBS, jobs), check=True, env=env)
     run = partial(timed, *LEASES, "run", env=env)
     output = "--output", f"{directory}/output", "cp", "/dev/null", "{output}"
     with enclosing_run(f"{directory}/effects.db", env) as inner_env:
@@ -101,7 +68,6 @@ def prepare_ours(directory: Path) -> Iterator[dict[str, Variant]]:
             "leases run": run("name", "true"),
             "leases run --output": run("name", *output),
             "leases effect": timed(*LEASES, "effect", "step-{round}", "true", env=inner_env),
-            STATUS: partial(time_count, (*LEASES, "status", "--db", jobs), env),
         }
 
 
@@ -131,27 +97,10 @@ def timed(*command: str, env: Mapping[str, str] = ENVIRONMENT) -> Variant:
     return variant
 
 
-def time_count(command: Sequence[str], env: Mapping[str, str], _: int) -> float:
-    """Time a command that prints to a terminal, and check that it has counted all the jobs."""
-    controller, terminal = os.openpty()
-    with open(controller, "rb", buffering=0) as screen:
-        with open(terminal, "wb"):
-            milliseconds = time_command(command, env, terminal)  # one screen fits in the buffer
-        output = b""
-        with suppress(OSError):  # Linux reports the end as an error
-            while data := screen.read(4096):
-                output += data
-    if f"{JOBS:,} waiting".encode() not in output:
-        raise SystemExit(f"bench_run.py: expected {JOBS:,} waiting jobs, got {output!r}")
-    return milliseconds
-
-
-def time_command(
-    command: Sequence[str], env: Mapping[str, str], stdout: int | None = None
-) -> float:
+def time_command(command: Sequence[str], env: Mapping[str, str]) -> float:
     """Run a command, and return its duration in milliseconds."""
     started = time.perf_counter()
-    subprocess.run(command, check=True, env=env, stdout=stdout)
+    subprocess.run(command, check=True, env=env)
     return (time.perf_counter() - started) * 1000
 
 
@@ -169,23 +118,18 @@ def measure(variants: Mapping[str, Variant], rounds: int) -> dict[str, list[floa
 def report(times_ms: Mapping[str, list[float]]) -> None:
     """Print the times, and then the comparisons."""
     for name, times in times_ms.items():
-        print(f"{name:42} {summarize(times, '.1f')} ms")
+        print(f"{name:42} {summarize(times)} ms")
     print("\ntime added to the command, besides Python startup:")
     base_ms = sum(statistics.median(times_ms[name]) for name in ("bare command", "Python startup"))
     for name, times in times_ms.items():
-        if name.startswith("leases") and name != STATUS:
+        if name.startswith("leases"):
             print(f"{name:42} {statistics.median(times) - base_ms:6.1f} ms")
-    if HUEY_COUNT in times_ms:
-        ratios = [a / b for a, b in zip(times_ms[HUEY_COUNT], times_ms[STATUS], strict=True)]
-        print(f"\n{HUEY_COUNT} divided by {STATUS}: {summarize(ratios, '.2f')}")
 
 
-def summarize(values: Sequence[float], number_format: str) -> str:
+def summarize(values: Sequence[float]) -> str:
     """Return the median and the quartiles."""
-    low, median, high = (
-        format(each, number_format) for each in statistics.quantiles(values, method="inclusive")
-    )
-    return f"{median:>6} (quartiles {low} to {high})"
+    low, median, high = statistics.quantiles(values, method="inclusive")
+    return f"{median:6.1f} (quartiles {low:.1f} to {high:.1f})"
 
 
 if __name__ == "__main__":
