@@ -32,7 +32,7 @@ lazy import inspect
 
 from leasekit.backends.base import Session
 from leasekit.errors import GiveUp
-from leasekit.holds.calls import ORIGIN_ATTRIBUTE, ActiveCall, Phase, enclosing_calls
+from leasekit.holds.calls import ORIGIN_ATTRIBUTE, ActiveCall, Phase
 from leasekit.holds.effects import protocol
 from leasekit.holds.effects.steps import caller_of
 from leasekit.holds.gate import WriteGate
@@ -60,7 +60,7 @@ class CallSite:
 
     def __init__(self, gate: WriteGate, is_task_recorded: Callable[[], bool] | None = None) -> None:
         self._gate = gate
-        self._outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
+        self._outer = gate.calls.list_enclosing()
         self._is_task_recorded = is_task_recorded
         self._was_recorded = False
         self.has_decided = False
