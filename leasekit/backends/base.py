@@ -28,7 +28,7 @@ Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its paramet
 Row = tuple[Any, ...]
 # A query that runs if a statement has skipped one of its names, and a function that takes the rows
 # and can raise an exception to roll back.
-Check = tuple[str, Callable[[Iterable[Row]], None]]
+SkipCheck = tuple[str, Callable[[Iterable[Row]], None]]
 Wait = Callable[[int | None], None]  # sleeps for a time, or until that descriptor is readable
 
 
@@ -92,7 +92,7 @@ class JobInsert(NamedTuple):
     # Its form with `{each_number}` and `{added_at}`; see `leasekit.backends.postgres.insert_order`.
     numbered: str
     parameters: Parameters
-    check: Check | None
+    check: SkipCheck | None
     announcement: Announcement | None  # None if the jobs are not due
 
 
@@ -210,7 +210,11 @@ class Session(Protocol):
         """
 
     def execute_for_names(
-        self, statements: Sequence[str], parameters: Parameters, names: Sequence[str], check: Check
+        self,
+        statements: Sequence[str],
+        parameters: Parameters,
+        names: Sequence[str],
+        check: SkipCheck,
     ) -> int:
         """Run statements for many names in one transaction; return the first one's row count."""
 

@@ -8,12 +8,12 @@ from typing import Final
 
 from leasekit.backends.base import (
     QUEUE_TABLE,
-    Check,
     GroupInsert,
     JobInsert,
     Parameters,
     Query,
     Row,
+    SkipCheck,
 )
 from leasekit.backends.postgres import insert_order
 
@@ -77,7 +77,9 @@ class Pieces:
         """Return the statements for the first piece, which can share the round trip of BEGIN."""
         return self._queries(self._counting, self._pieces[0])
 
-    def finish(self, first_results: list[list[Row]], check: Check | None, select: Select) -> int:
+    def finish(
+        self, first_results: list[list[Row]], check: SkipCheck | None, select: Select
+    ) -> int:
         """Run the other pieces and the check, and return the first statement's row count."""
         others = (select(self._queries(self._counting, piece)) for piece in self._pieces[1:])
         count: int = sum(rows[0][0] for rows, *_ in [first_results, *others])
