@@ -16,9 +16,9 @@ from leasekit.queue.job_status import LEASED_STATES, Job
 Answer = Literal["done", "again", "accept"]  # the option of `resolve`
 
 SKIPPING_ADVICE: Final = (
-    "if the work skips or reorders steps on purpose, add held.allow_skipping(), or pass "
-    "--allow-skipping to every `leases effect`, and run it again; that would repeat a generated "
-    "step"
+    "for a loop that skips its finished items, or other work that skips or reorders steps on "
+    "purpose, add held.allow_skipping(), or pass --allow-skipping to every `leases effect`, and "
+    "run it again; first check that no time or random ID decides a step"
 )
 
 

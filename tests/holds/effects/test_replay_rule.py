@@ -66,7 +66,7 @@ class PathTest(RuleTestCase):
     def test_reason_names_the_opt_out_which_then_finishes_the_job(self):
         self.fail_after("a")
         self.assert_stops("b")
-        self.assertRegex(self.job().reason, r"allow_skipping\(\), which would repeat a generated")
+        self.assertRegex(self.job().reason, r"finished items.*allow_skipping\(\) and run it again")
         retry("job")
         self.attempt(require_replay, allow_skipping, "b")
         self.assert_done("a", "b")
