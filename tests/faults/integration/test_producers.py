@@ -27,6 +27,7 @@ from tests.support.supervisor import Supervisor, WorkerProcess
 
 PRODUCERS = 3
 SECONDS = 8
+MAX_SECONDS = 80  # on a slow machine
 MIN_CALLS = 1000
 
 
@@ -70,6 +71,16 @@ class ProducerChaosTests:
             victim.kill()
             producers.replace(victim)
 
+        def read_calls():
+            logs = (path.read_text().split("\n")[:-1] for path in Path(self.folder).glob("*.log"))
+            return producer.parse_calls(line for lines in logs for line in lines)
+
+        def must_continue(seconds):
+            if seconds < SECONDS or len(injected) < len(faults):
+                return True
+            added_count = sum(call.answer == 1 for call in read_calls())
+            return added_count < 2 * MIN_CALLS and seconds < MAX_SECONDS
+
         seed = int(os.environ.get("CHAOS_SEED") or 1)
         rng, injected = random.Random(seed), Counter()
         faults = [("pause", 1.0, pause), ("kill", 2.0, kill), *database_faults]
@@ -79,8 +90,8 @@ class ProducerChaosTests:
         ) as producers:
             for _ in range(PRODUCERS):
                 producers.start()
-            deadline = time.monotonic() + SECONDS
-            while time.monotonic() < deadline or len(injected) < len(faults):
+            started = time.monotonic()
+            while must_continue(time.monotonic() - started):
                 time.sleep(0.05)
                 victim = rng.choice(producers.current)
                 for name, interval, inject in faults:
@@ -90,8 +101,7 @@ class ProducerChaosTests:
             Path(self.folder, "stop").touch()
             self.assertEqual([each.wait() for each in producers.current], [0] * PRODUCERS)
             self.assertEqual(producers.crashes(), [])
-        logs = (path.read_text().split("\n")[:-1] for path in Path(self.folder).glob("*.log"))
-        calls = producer.parse_calls(line for lines in logs for line in lines)
+        calls = read_calls()
         answers = Counter(call.answer for call in calls)
         print(f"\n{self.id()} with seed {seed}: {dict(injected)}, {dict(answers)}", file=sys.stderr)
         self.assertEqual(list(producer.check_answers(calls, query(producer.LIST_JOBS)))[:5], [])

@@ -41,6 +41,10 @@ COUNT_LOCK_WAITERS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_typ
 
 
 class PostgresTaskTestCase(PostgresQueueTestCase, TaskTestCase):
+    def stop_clock(self):
+        super().stop_clock()
+        self.freeze()
+
     def connect_application(self):
         connection = self.enterContext(psycopg.connect(self.url, autocommit=True))
         sql.create_tables(connection)

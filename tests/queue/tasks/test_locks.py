@@ -413,6 +413,7 @@ class HandoverTest(TaskTestCase):
             between_jobs(len(self.calls))
             times.append(self.clock.offset_ns / 10**9)
 
+        self.stop_clock()  # or the real time of each poll would shorten the sleeps
         times, bulk = [], self.define("bulk", action=run, lock="lock")
         for key in range(4):
             bulk.add(key)
