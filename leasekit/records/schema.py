@@ -1,6 +1,6 @@
 """The queue's tables, in their current version. `leasekit.records.migrations` creates them.
 
-docs/reference/schemas.md explains each column.
+docs/reference/schemas.md explains the columns that users can query, and comments the internal ones.
 """
 
 import os
@@ -43,17 +43,22 @@ QUEUE_COLUMNS: Final = {
         attempt_state = 'ended' OR attempt_state = 'counted' OR attempt_state = 'uncounted'
     )""",
     "owner": "{text}",
-    "place": "{text}",
+    "place": "{text}",  # the staging directory of the latest attempt
+    # What `reason` means for the next attempt, which never depends on its wording.
     "reason_kind": """{text} NOT NULL DEFAULT 'other' CHECK (
         reason_kind = 'other' OR reason_kind = 'worker died' OR reason_kind = 'held up'
         OR reason_kind = 'blocked'
     )""",
-    "lock_waits": "{integer} NOT NULL DEFAULT 0",
+    "lock_waits": "{integer} NOT NULL DEFAULT 0",  # the attempts in a row that were blocked
     "reason": "{text}",
     "error_type": "{text}",
     "queue": f"{{text}} NOT NULL DEFAULT '{DEFAULT_QUEUE}'",
     "priority": "{integer} NOT NULL DEFAULT 0",
     "ready_at": "{integer} NOT NULL DEFAULT 0",
+    # Which searches read the job: empty for a plain job, 'tasks' for a task's, 'unserved by
+    # DIGESTS' once a worker without its task has moved it, 'waiting for LOCK' once a worker has
+    # found its lock held, 'absorbed by JOB' while it follows a unique job, and 'done by TASK' once
+    # it is done, if `keep` applies to it.
     "lane": "{text} NOT NULL DEFAULT ''",
     "task": "{text}",
     "lock_name": "{text}",
@@ -61,11 +66,16 @@ QUEUE_COLUMNS: Final = {
     "added_at": "{integer} NOT NULL DEFAULT 0",
     "started_at": "{integer} NOT NULL DEFAULT 0",
     "finished_at": "{integer} NOT NULL DEFAULT 0",
-    "unique_key": "{text}",
+    "unique_key": "{text}",  # for a unique task, a digest of the queue, the task and the arguments
     "parent": "{text}",
     "parent_generation": "{text}",
+    # The profiles of the workers whose function could not take the job's arguments. A profile is a
+    # digest of a worker's queues, tasks and parameters.
     "left_by": "{text}",
+    # The workers whose attempts ended before their handlers did, and digests of their holds for
+    # which the job has waited, separated by tabs.
     "earlier_owners": "{text}",
+    # JSON with `done`, `total`, `note` and an `epoch`. It applies while that is the job's epoch.
     "progress": "{text}",
     "result_error": "{text}",
     "result": "{text}",
@@ -74,17 +84,19 @@ QUEUE_COLUMNS: Final = {
 INSTALLATION_COLUMNS: Final = {
     "only_row": "{integer} PRIMARY KEY CHECK (only_row = 1)",
     "id": "{text} NOT NULL",
+    # The latest time in the name of a task's job that has been removed. After a lost reply,
+    # `Task.add` tries again only if its name has a later one.
     "last_removed": "{text} NOT NULL DEFAULT ''",
 }
 LOCK_COLUMNS: Final = {
     "name": "{text} NOT NULL PRIMARY KEY",
     "job": "{text} NOT NULL",
     "epoch": "{integer} NOT NULL",
-    "ttl_ms": "{integer} NOT NULL DEFAULT 0",
-    "kept_until": "{integer} NOT NULL DEFAULT 0",
-    "profile": "{text} NOT NULL DEFAULT ''",
-    "next_profile": "{text}",
-    "patience_ms": "{integer} NOT NULL DEFAULT 0",
+    "ttl_ms": "{integer} NOT NULL DEFAULT 0",  # of that job's lease
+    "kept_until": "{integer} NOT NULL DEFAULT 0",  # until when it stays taken without a lease
+    "profile": "{text} NOT NULL DEFAULT ''",  # of that job's worker
+    "next_profile": "{text}",  # of the worker that has reserved the lock
+    "patience_ms": "{integer} NOT NULL DEFAULT 0",  # for which the free lock waits for that worker
 }
 SCHEDULE_COLUMNS: Final = {
     "queue": "{text} NOT NULL DEFAULT ''",
@@ -93,7 +105,7 @@ SCHEDULE_COLUMNS: Final = {
     "skipped_time": "{integer} NOT NULL DEFAULT 0",
     "named_until": "{integer} NOT NULL DEFAULT 0",
     "job": "{text}",
-    "versions": "{text} NOT NULL",
+    "versions": "{text} NOT NULL",  # JSON: the time after which each version has runs
     "created_at": "{integer} NOT NULL DEFAULT 0",
     "expression": "{text} NOT NULL DEFAULT ''",
     "timezone": "{text}",
@@ -103,15 +115,15 @@ SCHEDULE_COLUMNS: Final = {
 }
 SCHEDULE_KEY: Final = "PRIMARY KEY (queue, task)"
 WORKER_COLUMNS: Final = {
-    "token": "{text} NOT NULL PRIMARY KEY",
+    "token": "{text} NOT NULL PRIMARY KEY",  # random, because a process's workers share `owner`
     "owner": "{text} NOT NULL",
     "version": "{text} NOT NULL",
     "slots": "{integer} NOT NULL",
     "started_at": "{integer} NOT NULL",
     "seen_at": "{integer} NOT NULL",
     "is_draining": "{integer} NOT NULL",
-    "queues": "{text} NOT NULL",
-    "tasks": "{text}",
+    "queues": "{text} NOT NULL",  # a JSON array of names
+    "tasks": "{text}",  # the same, or null if the worker runs plain jobs
 }
 
 

@@ -59,6 +59,15 @@ class PythonExamplesTest(ExampleTest):
         self.check_program(clock + increment)
 
     @slow
+    def test_two_workers_of_the_library_guide_complete_each_task(self):
+        blocks = blocks_by_heading("docs/guides/library.md", "python")
+        headings = "Supply the clock", "Run a job", "Share tasks between workers"
+        program = "".join(blocks[heading] for heading in headings)
+        self.check_program(f"from concurrent.futures import ProcessPoolExecutor\n{program}")
+        with FencedSink(self.folder / "jobs.db") as sink:
+            self.assertEqual([row.epoch for row in sink.rows()], [1] * 31)
+
+    @slow
     def test_concepts(self):
         self.check_page("docs/concepts/leases-and-fencing.md")
 

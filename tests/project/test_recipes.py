@@ -11,6 +11,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from leases import Lease, reconcile, take_over
 from tests.project.documentation import code_blocks
@@ -79,6 +80,22 @@ class GuideTest(RecipeTest):
         self.assertEqual(self.call("run_once", "r", "A", slow_work), "lost")
         self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "late")])
         self.assertEqual(self.call("run_once", "r", "B", lambda lease: "new"), "done")
+
+    def test_worker_waits_for_the_task_of_one_that_has_died(self) -> None:
+        def pass_time(seconds: float) -> None:
+            self.tick += 5
+
+        self.take("dead")
+        self.namespace["time"] = mock.Mock(sleep=pass_time)
+        self.call("run_tasks", ["r", "s"], "B", lambda lease: f"at {self.tick}")
+        self.assertEqual([row.result for row in self.leases.rows()], ["at 10", "at 0"])
+
+    def test_seal_with_the_next_epoch_makes_a_completed_value_final(self) -> None:
+        self.call("run_once", "r", "A", lambda lease: "first")
+        self.assertEqual(self.fenced_sink.write("r", 1, "later", seq=1), "written")
+        self.fenced_sink.seal("r", 2)
+        self.assertEqual(self.fenced_sink.write("r", 1, "last", seq=2), "stale")
+        self.assertEqual(reconcile(self.leases, self.fenced_sink), [])
 
 
 class RetryRecipeTest(RecipeTest):

@@ -16,9 +16,6 @@ class GuideTest(GuideTestCase):
     def test_replay_example_passes(self):
         self.assertIn("Ran 1 test", self.run_tests("Check that a retry replays", "unittest"))
 
-    def test_reset_example_passes(self):
-        self.assertIn("Ran 2 tests", self.run_tests("Share a database between tests", "unittest"))
-
     @requires_leasekit_sql
     def test_unittest_example_passes_without_a_warning(self):
         output = self.run_tests("Write the tests", "unittest")

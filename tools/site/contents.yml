@@ -70,6 +70,7 @@ subtrees:
       - file: docs/contributing/testing
       - file: experiment/README
       - file: experiment/web/README
+      - file: tests/README
       - file: tests/faults/crash/README
       - file: tests/records/dumps/README
       - file: tools/README

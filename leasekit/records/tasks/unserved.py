@@ -7,6 +7,8 @@ turn. If it does not serve those jobs either, it moves them to a lane whose name
 The number of lanes thus depends on the kinds of workers, and not on the number of tasks.
 
 A claim learns of the lanes in its own transaction, and claims nothing if it may have missed one.
+Jobs that are not yet due, wait for a lock or have `left_by` for a served task are not moved. On
+PostgreSQL, a search still passes the old index entries of moved jobs until the next vacuum.
 """
 
 from collections.abc import Sequence
