@@ -241,6 +241,56 @@ def fill_tasks():
     tasks.work(queues=["tasks"], ttl=600)
 
 
+def define_family():
+    from leasekit.tasks import Tasks
+
+    tasks = Tasks()
+
+    @tasks.task(queue="children")
+    def resize(photo):
+        act("resize", photo)
+
+    @tasks.task(queue="parents")
+    def resize_all(held):
+        resize.add(1)
+        if is_filling():
+            held.progress(1, 2, "resized é")
+            exit_once_listed(held)
+        resize.add(2)
+
+    @tasks.task(queue="unique", unique=True)
+    def reindex(page):
+        if is_filling():
+            os._exit(0)
+        return act("reindex", page)
+
+    return tasks, resize_all, reindex
+
+
+def exit_once_listed(held):
+    """Exit as soon as the worker has stored its own row and the job's progress."""
+    from leasekit import list_workers, status
+
+    while not (list_workers() and status(held.name).jobs[0].progress):
+        time.sleep(0.1)
+    os._exit(0)
+
+
+def fill_children():
+    """Leave a dead worker, and its job with progress and with one of two children."""
+    tasks, resize_all, _reindex = define_family()
+    resize_all.using(name="parent").add()
+    tasks.work(queues=["parents"], ttl=600)
+
+
+def fill_unique():
+    """Leave a unique job whose worker has died, and two that it has absorbed."""
+    tasks, _resize_all, reindex = define_family()
+    for _ in range(3):
+        reindex.add(7)
+    tasks.work(queues=["unique"], ttl=600)
+
+
 # ---- Tools
 
 
@@ -377,6 +427,8 @@ PARTS = {
     "retention": fill_retention,
     "marks": fill_marks,
     "tasks": fill_tasks,
+    "children": fill_children,
+    "unique": fill_unique,
     "tools": fill_tools,
     "typed": lambda: fill_tools("typed"),
     "replies": fill_replies,

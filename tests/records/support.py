@@ -24,6 +24,7 @@ TIMES: Final = {
     "leases_job": ["due"],
     "leases_queue": ["due", "ready_at"],
     "leases_schedule": ["last_time"],
+    "leases_worker": ["started_at", "seen_at"],
     "leases_event": ["recorded_at"],
 }
 HOUR_MS: Final = 3_600_000

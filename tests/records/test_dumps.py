@@ -63,7 +63,7 @@ class DumpTest(DumpTestCase):
             held.output.touch()
 
         for subtest in self.each_dump(
-            "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.14.0", "0.27.0", "0.28.0"
+            "9fd2f36", "0.7.0", "0.12.0", "0.13.0", "0.14.0", "0.27.0", "0.28.0", "0.29.0"
         ):
             with subtest:
                 states = {
@@ -88,7 +88,7 @@ class DumpTest(DumpTestCase):
                 self.assert_succeeds("check")
 
     def test_payloads_results_and_priorities_stay(self):
-        for subtest in self.each_dump("0.12.0", "0.13.0", "0.14.0", "0.27.0", "0.28.0"):
+        for subtest in self.each_dump("0.12.0", "0.13.0", "0.14.0", "0.27.0", "0.28.0", "0.29.0"):
             with subtest:
                 self.assertEqual(leasekit.result("echo"), {"text": "é"})
                 self.assertEqual(leasekit.add("echo", payload={"text": "é"}, queue="payloads"), 0)
@@ -100,7 +100,7 @@ class DumpTest(DumpTestCase):
         def handle(held):
             old_programs.act(held.name, held.attempt)
 
-        for _ in self.each_dump("0.27.0", "0.28.0"):
+        for _ in self.each_dump("0.27.0", "0.28.0", "0.29.0"):
             self.assertRegex(leasekit.status("uncounted").jobs[0].owner, r"^host:\d+$")
             self.assertEqual(leasekit.status("crashed").jobs[0].reason, "its worker died")
             self.finish(handle, "uncounted")
@@ -108,13 +108,13 @@ class DumpTest(DumpTestCase):
 
     @requires_leasekit_sql
     def test_recorded_operations_are_not_repeated(self):
-        for subtest in self.each_dump("0.13.0", "0.27.0", "0.28.0"):
+        for subtest in self.each_dump("0.13.0", "0.27.0", "0.28.0", "0.29.0"):
             with subtest:
                 leasekit.add("new", queue="operations")
                 self.assertEqual(self.finish(old_programs.pay, "operations"), [("new", "payment")])
 
     def test_effects_are_not_repeated(self):
-        for subtest in self.each_dump("0.14.0", "0.15.0", "0.20.0", "0.27.0", "0.28.0"):
+        for subtest in self.each_dump("0.14.0", "0.15.0", "0.20.0", "0.27.0", "0.28.0", "0.29.0"):
             with subtest:
                 self.assertEqual(self.list_states("effects")["unknown"], ("unknown", 1))
                 leasekit.resolve("unknown", "mail", attempt=1, done="looked up")
@@ -125,7 +125,7 @@ class DumpTest(DumpTestCase):
                 self.assertEqual({name: leasekit.result(name) for name in results}, results)
 
     def test_tasks_keep_their_steps_hooks_and_schedules(self):
-        for _ in self.each_dump("0.28.0"):
+        for _ in self.each_dump("0.28.0", "0.29.0"):
             tasks, _deposit = old_programs.define_tasks()
             with self.assertLogs("leasekit"):  # the takeover
                 self.assertEqual(tasks.work(), [])
@@ -140,8 +140,28 @@ class DumpTest(DumpTestCase):
             self.assertLessEqual({state for _, state in finished}, {"done", "given up"})
             self.assertEqual((leasekit.list_workers(), leasekit.list_schedules()), ([], []))
 
+    def test_child_is_not_added_again_and_absorbed_jobs_share_a_run(self):
+        for _ in self.each_dump("0.29.0"):
+            tasks, *_ = old_programs.define_family()
+            with self.assertLogs("leasekit"):  # the takeovers
+                self.assertEqual(tasks.work(), [])
+            results = [leasekit.result(job.name) for job in leasekit.list_jobs(task="reindex")]
+            parents = [job.parent for job in leasekit.list_jobs(task="resize")]
+            leasekit.testing.reset(self.address)  # closes the connections
+            calls = ("resize", 1), ("resize", 2), ("reindex", 7)
+            self.assertCountEqual(old_programs.calls, calls)
+            self.assertEqual((results, parents), ([["reindex", 7]] * 3, ["parent"] * 2))
+
+    def test_worker_schedule_and_progress_are_listed(self):
+        for _ in self.each_dump("0.29.0"):
+            worker = next(each for each in leasekit.list_workers() if "parents" in each.queues)
+            self.assertEqual((worker.state, worker.version), ("lost", "0.29.0"))
+            (schedule,) = leasekit.list_schedules()
+            self.assertEqual(schedule[:3], ("sweep", "schedule", "every 1m"))
+            self.assertEqual(leasekit.status("parent").jobs[0].progress, (1, 2, "resized é"))
+
     def test_history_stays(self):
-        for subtest in self.each_dump("0.15.0", "0.20.0", "0.27.0", "0.28.0"):
+        for subtest in self.each_dump("0.15.0", "0.20.0", "0.27.0", "0.28.0", "0.29.0"):
             with subtest:
                 stored = self.query("SELECT name, epoch, kind FROM leases_event ORDER BY number")
                 events = leasekit.history()
@@ -152,7 +172,7 @@ class DumpTest(DumpTestCase):
                 self.assertEqual(leasekit.retention().max_events == 5000, self.release != "0.20.0")
 
     def test_tools_replay_their_refusals_and_results(self):
-        for subtest in self.each_dump("0.21.0", "0.22.0", "0.27.0", "0.28.0"):
+        for subtest in self.each_dump("0.21.0", "0.22.0", "0.27.0", "0.28.0", "0.29.0"):
             with subtest:
                 self.assertEqual(self.finish(old_programs.call_tool, "tools"), [])
                 self.assertEqual(leasekit.result("tool"), ["no", "sent"])
@@ -160,7 +180,7 @@ class DumpTest(DumpTestCase):
                     self.assertEqual(leasekit.result("typed"), ["no", "Letter(lines=['sent'])"])
 
     def test_tools_still_compare_their_arguments(self):
-        for subtest in self.each_dump("0.21.0", "0.27.0", "0.28.0"):
+        for subtest in self.each_dump("0.21.0", "0.27.0", "0.28.0", "0.29.0"):
             with subtest:
                 leasekit.retry("tool")
                 leasekit.work(lambda held: old_programs.call_tool(held, ["other"]), queue="tools")
@@ -174,7 +194,7 @@ class DumpTest(DumpTestCase):
             held.require_replay(wait=0)
             old_programs.take_path(held, ["mail", "voucher"])
 
-        for subtest in self.each_dump("0.23.0", "0.27.0", "0.28.0"):
+        for subtest in self.each_dump("0.23.0", "0.27.0", "0.28.0", "0.29.0"):
             with subtest:
                 leasekit.retry("marked")
                 self.assertEqual(leasekit.work(take_other_path, queue="marks"), ["marked"])
