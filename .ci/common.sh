@@ -56,12 +56,12 @@ apt_install() {
 # conda_install PREFIX ARGUMENT...
 conda_install() { micromamba create --quiet --yes -c conda-forge --prefix "$@" >&2; }
 
-# conda_lacks PACKAGE VERSION [OPTION...]: succeed only if conda-forge lists the package, but not
-# that version. A missing micromamba or an unreachable index proves nothing.
+# conda_lacks PACKAGE VERSION [OPTION...]: succeed only if conda-forge's index lists the package,
+# but not that version. A missing micromamba or an unreachable index proves nothing.
 conda_lacks() {
     micromamba search --json -c conda-forge "${@:3}" "$1" | python3 -c 'import json, sys
 versions = [package["version"] for package in json.load(sys.stdin)["result"]["pkgs"]]
-sys.exit(not versions or any(each.startswith(sys.argv[1] + ".") for each in versions))' "$2" 2> /dev/null
+sys.exit(not versions or any(f"{each}.".startswith(f"{sys.argv[1]}.") for each in versions))' "$2" 2> /dev/null
 }
 
 install_postgres() {

@@ -1,6 +1,6 @@
 """The queue's tables, in their current version. `leasekit.records.migrations` creates them.
 
-docs/reference/schemas.md explains the columns that users can query, and comments the internal ones.
+docs/reference/schemas.md explains the columns that users can query. The others have comments here.
 """
 
 import os
@@ -68,7 +68,7 @@ QUEUE_COLUMNS: Final = {
     "finished_at": "{integer} NOT NULL DEFAULT 0",
     "unique_key": "{text}",  # for a unique task, a digest of the queue, the task and the arguments
     "parent": "{text}",
-    "parent_generation": "{text}",
+    "parent_generation": "{text}",  # from which, with `parent`, the job has its name
     # The profiles of the workers whose function could not take the job's arguments. A profile is a
     # digest of a worker's queues, tasks and parameters.
     "left_by": "{text}",
@@ -98,7 +98,7 @@ LOCK_COLUMNS: Final = {
     "next_profile": "{text}",  # of the worker that has reserved the lock
     "patience_ms": "{integer} NOT NULL DEFAULT 0",  # for which the free lock waits for that worker
 }
-SCHEDULE_COLUMNS: Final = {
+SCHEDULE_COLUMNS: Final = {  # `leasekit.records.tasks.schedules` describes them
     "queue": "{text} NOT NULL DEFAULT ''",
     "task": "{text} NOT NULL",
     "last_time": "{integer} NOT NULL",

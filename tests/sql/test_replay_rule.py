@@ -3,7 +3,8 @@
 import time
 from contextlib import suppress
 
-from leasekit import GiveUp, NotPerformed, forget
+from leasekit import GiveUp, NotPerformed, add, forget, status
+from leasekit.cli.display.repairs import list_repairs
 from tests.sql.support import SqlTestCase
 
 
@@ -39,6 +40,18 @@ class RecordOnceRuleTest(SqlTestCase):
         self.assertLess(time.monotonic() - started, 120)
         self.attempt(lambda held: held.allow_skipping(), "b")
         self.assertEqual(self.items(), ["a", "b"])
+
+    def test_status_says_how_to_allow_skipping_before_it_offers_a_retry(self):
+        def handler(held):
+            self.app.write_once(held, f"item {held.attempt}")
+            raise ConnectionError
+
+        add("loop")
+        self.assertEqual(self.work(handler), ["loop"])
+        (job,) = status("loop").jobs
+        advice, retry = list_repairs(job, job.details)
+        self.assertIn("allow_skipping()", advice.heading)
+        self.assertEqual(retry.remedies[0].action, "retry")
 
     def test_retry_succeeds_only_after_reaching_the_steps_in_any_order(self):
         self.fail_after("a", "b")

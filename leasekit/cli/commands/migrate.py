@@ -11,6 +11,7 @@ from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.errors import ServerBusy
 from leasekit.records import migrations
+from leasekit.records.events.recorder import recorder_for
 from leasekit.records.schema import VERSION
 
 DESCRIPTION: Final = """\
@@ -48,6 +49,8 @@ def migrate(argv: Sequence[str]) -> int:
 
 def _migrate(session: Session) -> int:
     try:
-        return retry_briefly(partial(migrations.migrate, session))
+        version = retry_briefly(partial(migrations.migrate, session))
     except ServerBusy as error:
         raise CommandError(ExitStatus.FAILED, f"{error}; {BUSY_ADVICE}") from None
+    retry_briefly(partial(recorder_for, session))  # creates the history's tables, for a GRANT
+    return version

@@ -10,6 +10,7 @@ from leasekit.cli.display.causes import (
     TO_CONTINUE,
     has_failed_without_result,
 )
+from leasekit.errors import DEPARTURE_PREFIX
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.job_status import LEASED_STATES, Job
 
@@ -65,6 +66,8 @@ def list_repairs(job: Job, details: Details) -> Iterator[Repair]:
         yield Repair(SKIPPING_ADVICE)
         yield _repair_departure(job, details, skipped)
         can_retry = False  # not before the path is restored
+    elif can_retry and (job.reason or "").startswith(DEPARTURE_PREFIX):  # a step of `record_once`
+        yield Repair(SKIPPING_ADVICE)
     has_tool_conflict = any(step.conflict and not step.reply for step in details.steps)
     for step in details.steps:
         if _lacks_result(step) and job.state == "given up" and not step.repeat:
@@ -121,7 +124,7 @@ def _repair_departure(job: Job, details: Details, step: StepStatus) -> Repair:
     elif job.queue is None:
         heading += f"; {restore}, and run it again"
     else:
-        remedies.append(Remedy(f"{restore}, and then", "retry"))
+        remedies.append(Remedy(f"if that was not on purpose, {restore}", "retry"))
     if job.queue is not None and job.state != "cancelled":
         remedies.append(Remedy("or cancel the job, and finish its work by hand", "cancel"))
     if not has_open_step:

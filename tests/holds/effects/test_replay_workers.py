@@ -73,7 +73,9 @@ class KilledWorkerTest(SchemaTestCase):
         self.assert_worker(["voucher"], [], "given up")
         self.assertIn(f"leases status {NAME}", self.show())
         remedies = code_blocks("docs/guides/effects.md", "text")[0]
-        self.assertRegex(self.show(NAME), r"\nif .*allow_skipping.*--allow-skipping.*generated")
+        self.assertRegex(
+            self.show(NAME), r"\nfor a loop .*allow_skipping.*--allow-skipping.*random"
+        )
         self.assertEqual(self.show(NAME).rpartition("\n\n")[2], remedies)
         (job,) = json.loads(self.show(NAME, "--json"))["jobs"]
         self.assertTrue(job["details"]["steps"][0]["skipped"])
