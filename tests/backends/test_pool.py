@@ -269,6 +269,8 @@ class LendingTest(PoolTestCase):
         # An interrupt while a file is being opened leaves it to the garbage collector.
         self.enterContext(warnings.catch_warnings(action="ignore", category=ResourceWarning))
         self.addCleanup(gc.collect)
+        # One inside `close` leaves a server's connection to the handle. Later tests would count it.
+        self.addClassCleanup(gc.collect)
         for call in lambda: self.pooled.call(identity), use_and_close, read_missing_job:
             for _ in time_out_at_each_point(call):
                 self.assertTrue(can_wait())
