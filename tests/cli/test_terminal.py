@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tests.project.documentation import ExampleTest, code_blocks
+from tests.project.documentation import ExampleTest
 from tests.support.commands import LIMIT_AFTER_START, PATCHED_MAIN, CommandTest, Terminal
 from tests.support.slow import slow
 
@@ -118,16 +118,15 @@ class TerminalTest(CommandTest):
         self.assertEqual(self.leases("run", "a", "-q", "--wait", "9", "true"), (0, "", ""))
 
 
-class GuideDemonstrationTest(ExampleTest):
-    """The stale-worker demonstration in docs/guides/files.md."""
-
+class SuspendedRunTest(ExampleTest):
     @slow
     def test_resumed_stale_worker_does_not_publish(self) -> None:
-        example, _git_push = code_blocks("docs/guides/files.md", "bash")
-        suspend_first, run_second, resume_first, show_file = example.splitlines()
+        run = "leases run report --output report.md"
+        first = f"""{run} --ttl 2s -- sh -c 'echo old > "$LEASE_OUTPUT"; kill -TSTP $PPID'"""
+        second = f"""{run} --wait 9s -- sh -c 'echo new > "$LEASE_OUTPUT"'"""
         terminal = Terminal(self)
-        self.assertIn("Stopped", terminal.run(suspend_first))
+        self.assertIn("Stopped", terminal.run(first))
         # On a slow machine the lease may already have expired, so the message is optional.
-        self.assertRegex(terminal.run(run_second), r"^(leases: .* held by .*; waiting\r\n)?$")
-        self.assertIn(resume_first.partition("# …")[2], terminal.run(resume_first))
-        self.assertEqual(terminal.run(show_file), "new\r\n")
+        self.assertRegex(terminal.run(second), r"^(leases: .* held by .*; waiting\r\n)?$")
+        self.assertIn("nothing was published", terminal.run("fg"))
+        self.assertEqual(terminal.run("cat report.md"), "new\r\n")
