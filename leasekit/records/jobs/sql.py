@@ -416,9 +416,10 @@ INSERT INTO leases_generation SELECT {{each_name}}, {{generation}} {{from_names}
 WHERE NOT EXISTS (SELECT 1 {INTENTS_OF} {{each_name}})
 """
 _OR_UPDATE_GENERATION: Final = "ON CONFLICT (name) DO UPDATE SET generation = excluded.generation"
+# With EXISTS for the lease, PostgreSQL 18 would read and hash that whole table.
 MARK_FINISHED: Final = f"""
 {_NEW_GENERATION} AND (
-    EXISTS (SELECT 1 FROM lease WHERE resource = {{each_name}} AND result IS NOT NULL)
+    (SELECT result IS NOT NULL FROM lease WHERE resource = {{each_name}})
     OR EXISTS (
         SELECT 1 FROM leases_queue AS job
         WHERE job.name = {{each_name}} AND state || '' IN ('done', 'given up', 'cancelled')
